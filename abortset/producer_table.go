@@ -1,6 +1,9 @@
 package abortset
 
-import "math/rand/v2"
+import (
+	"math/bits"
+	"math/rand/v2"
+)
 
 // With one record in each transaction, the operations of a Go map for each batch would cost more than its CRC.
 
@@ -22,8 +25,9 @@ var tableSeed = rand.Uint64()
 // home returns the slot at which the search for a key begins.
 func (t *producerTable[V]) home(key uint64) int {
 	const odd = 0x9e3779b97f4a7c15
-	h := (key ^ tableSeed) * odd
-	return int((h^h>>32)*odd>>32) & (len(t.slots) - 1)
+	high, low := bits.Mul64(key^tableSeed, odd)
+	slot, _ := bits.Mul64((high^low)*odd, uint64(len(t.slots))) // the highest bits depend on all others
+	return int(slot)
 }
 
 // search returns the slot that has a key, or the free one that would get it. It requires a slot.
