@@ -83,6 +83,20 @@ func TestAudit(t *testing.T) {
 	}
 }
 
+func TestMarkerCanShowTwoAnomalies(t *testing.T) {
+	for _, test := range []struct {
+		verdicts []abortset.Verdict
+		want     string
+	}{
+		{[]abortset.Verdict{abortset.Deliver, abortset.Drop, abortset.Control}, "contradicted 1@1, unmarked 1@0"},
+		{[]abortset.Verdict{abortset.Drop, abortset.Deliver, abortset.Control}, "contradicted 1@0, unmarked 1@0"},
+	} {
+		batches := parseBatches(t, "T1@0 T1@1 C1@2")
+		batches[1].ProducerEpoch = 1
+		require.Equal(t, test.want, formatAnomalies(new(abortset.Audit).ObserveAll(nil, batches, test.verdicts)))
+	}
+}
+
 // Each log of up to 5 batches is split into two responses at every position.
 // With correct lists, Audit reports nothing. Without lists, it reports a leak
 // for exactly the aborted transactions that span the split.
