@@ -150,3 +150,16 @@ func TestUncompressedBatchesShareNoSlabWithACompressedOne(t *testing.T) {
 	one := slabBytes[0]
 	require.Equal(t, []int64{one, 3 * one, one, 0}, slabBytes)
 }
+
+func TestReleasedDecoderKeepsNoSlab(t *testing.T) {
+	res, d := smallBatches(2, 0), pass.NewDecoder("t", 0)
+	d.Expect(2)
+	_, err := d.Append(nil, res.Kept[0])
+	require.NoError(t, err)
+	d.Release()
+
+	// No other test runs now, so d is still unused.
+	_, err = d.Append(nil, res.Kept[1])
+	require.NoError(t, err)
+	require.Greater(t, d.Size(), int64(len(res.Kept[1].Batch.Payload())), "the batch has its own slab")
+}

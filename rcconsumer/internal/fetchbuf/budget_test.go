@@ -116,3 +116,18 @@ func TestUndecidedBatchesBorrowHalfOfTheLimit(t *testing.T) {
 	b.AddUndecided(-59 * mib)
 	require.EqualValues(t, (10+49)*mib, b.UndecidedRoom(true), "only free bytes can be borrowed")
 }
+
+func TestSmallBatchesOfAChunkShareAllocations(t *testing.T) {
+	const batches = 100
+	var log batchtest.Log
+	for offset := range int64(batches) {
+		log = append(log, batchtest.Data(offset, offset))
+	}
+	kept, d := new(pass.Scanner).Scan(pass.Options{}, log.Bytes(), nil).Kept, new(pass.Decoder)
+	allocs := testing.AllocsPerRun(1, func() {
+		var c Chunk
+		require.NoError(t, c.Decode(d, kept, Limit{Records: batches, Bytes: 1 << 20}))
+		require.Len(t, c.Records, batches)
+	})
+	require.Less(t, allocs, float64(batches/2))
+}

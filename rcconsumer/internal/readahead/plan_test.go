@@ -23,6 +23,7 @@ func TestMeasure(t *testing.T) {
 	size := func(entries ...batchtest.Entry) int64 { return int64(len(batchtest.Log(entries).Bytes())) }
 	whole, sparse := log.Bytes(), batchtest.Data(10, 19).Keep(17)
 	more := batchtest.Log{batchtest.Data(9, 9).Txn(1), log[0], log[1], log[2], batchtest.Commit(40, 1), batchtest.Data(41, 41)}
+	var scanner pass.Scanner // no case may see an earlier one's counts
 	for name, test := range map[string]struct {
 		records []byte
 		offset  int64
@@ -41,7 +42,7 @@ func TestMeasure(t *testing.T) {
 		"batches below": {whole, 25, readahead.Extent{First: 25, End: 40, Bytes: size(log[2]), Batches: 1}},
 	} {
 		require.Equal(t, test.want, readahead.Measure(test.records, test.offset), name)
-		scanned := new(pass.Scanner).Scan(pass.Options{Offset: test.offset}, test.records, nil)
+		scanned := scanner.Scan(pass.Options{Offset: test.offset}, test.records, nil)
 		require.Equal(t, test.want, readahead.Extent(scanned.Extent), "%s, from a scan", name)
 	}
 }
