@@ -2,9 +2,17 @@ name: ci
 
 on:
   push:
+    branches: [main] # other branches run once, as pull requests
   pull_request:
+  # These two run the full tier.
   schedule:
-    - cron: "17 3 * * 0" # the full run
+    - cron: "17 3 * * 0"
+  workflow_dispatch:
+
+# The event is in the group, so that a push does not cancel a full run.
+concurrency:
+  group: ${{ github.workflow }}-${{ github.event_name }}-${{ github.ref }}
+  cancel-in-progress: true
 
 permissions:
   contents: read
@@ -30,11 +38,14 @@ jobs:
       fail-fast: false
       matrix:
         job: [static, consumer, adapters, checker, cli]
-        kafka: ${{ fromJSON(github.event_name == 'schedule' && '["default", "3.9.2"]' || '["default"]') }}
+        tier:
+          - ${{ (github.event_name == 'schedule' || github.event_name == 'workflow_dispatch') && 'full' || 'gate' }}
+        kafka: [default, 3.9.2]
         exclude:
+          - { tier: gate, kafka: 3.9.2 }
           - { job: static, kafka: 3.9.2 } # it starts no broker
     runs-on: ubuntu-latest
-    timeout-minutes: ${{ github.event_name == 'schedule' && 180 || 90 }}
+    timeout-minutes: ${{ matrix.tier == 'full' && 180 || 90 }}
     env:
       KAFKA_VERSION: ${{ matrix.kafka != 'default' && matrix.kafka || '' }}
     steps:
@@ -55,15 +66,15 @@ jobs:
             ~/.m2/repository
             ~/.cache/readcommitted-kafka
           # A saved cache never changes, so runs that download other jars need other keys.
-          key: kafka-${{ matrix.kafka }}-${{ matrix.job }}-${{ github.event_name == 'schedule' && 'full' || 'gate' }}-${{ hashFiles('internal/localkafka/*.go', 'internal/localkafka/pom.xml.tmpl') }}
+          key: kafka-${{ matrix.kafka }}-${{ matrix.job }}-${{ matrix.tier }}-${{ hashFiles('internal/localkafka/*.go', 'internal/localkafka/pom.xml.tmpl') }}
       - run: sudo apt-get update -q # .ci/run downloads Prometheus
-      - if: github.event_name == 'schedule' && matrix.job == 'static'
+      - if: matrix.tier == 'full' && matrix.job == 'static'
         run: sudo apt-get install -qy --no-install-recommends qemu-user # .ci/run installs it only as root
-      - run: .ci/run --job ${{ matrix.job }} ${{ github.event_name == 'schedule' && '--full' || '' }}
+      - run: .ci/run --job ${{ matrix.job }} ${{ matrix.tier == 'full' && '--full' || '' }}
 
   # Not in .ci/run: it needs vuln.go.dev, and its verdict changes without a commit.
   govulncheck:
-    if: github.event_name == 'schedule'
+    if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
     runs-on: ubuntu-latest
     timeout-minutes: 30
     steps:
