@@ -8,6 +8,9 @@ import (
 	"example.com/readcommitted/rcconsumer/internal/testhook"
 )
 
+// The tests of other packages need these hooks, and cannot see a _test.go file of this one. A build
+// tag would break a plain "go test", and exported functions would join the API. In a user's program,
+// init only sets four variables that nothing reads.
 func init() {
 	testhook.FetchOffset = func(c testhook.Consumer, topic string, id int32) int64 {
 		if p := c.(*Consumer).partition(topic, id); p != nil {
