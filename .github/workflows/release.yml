@@ -13,10 +13,10 @@ jobs:
     permissions:
       contents: write # for the release and its files
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false # only the last step gets the token
-      - uses: actions/setup-go@v5
+      - uses: actions/setup-go@v7
         with:
           go-version: "1.26"
           check-latest: true
