@@ -62,6 +62,7 @@ func TestImageRunsWithoutRootOrLibraries(t *testing.T) {
 	config := image.OCIv1.Config
 	require.Equal(t, "65532:65532", config.User)
 	container := buildah("from", "--pull-never", "localhost/rcc")
+	require.FileExists(t, filepath.Join(buildah("mount", container), "THIRD_PARTY_LICENSES"))
 	rcc := func(args ...string) string {
 		return buildah(slices.Concat([]string{"run", container, "--"}, config.Entrypoint, args)...)
 	}

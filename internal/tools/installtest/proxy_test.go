@@ -21,13 +21,12 @@ const (
 	root    = "../../.."
 )
 
-// release is the workspace as a module proxy would serve it after the next
-// release.
+// release is the workspace as a module proxy would serve it at the version in go.work.
 type release struct {
+	shell   // for go commands outside the checkout
 	version string
 	modules []*modfile.File
-	bin     string   // receives installed programs
-	env     []string // for go commands outside the checkout
+	bin     string // receives installed programs
 }
 
 // publish packs the workspace's modules into a file proxy.
@@ -77,21 +76,24 @@ func pack(t *testing.T, dir, version, proxy string) *modfile.File {
 	return file
 }
 
-func (r *release) command(t *testing.T, dir, name string, args ...string) *exec.Cmd {
+// shell runs commands with additional environment variables.
+type shell struct{ env []string }
+
+func (s shell) command(t *testing.T, dir, name string, args ...string) *exec.Cmd {
 	cmd := exec.CommandContext(t.Context(), name, args...)
 	cmd.Dir = dir
-	cmd.Env = append(os.Environ(), r.env...)
+	cmd.Env = append(os.Environ(), s.env...)
 	return cmd
 }
 
 // run returns the standard output of a command that must succeed.
-func (r *release) run(t *testing.T, dir, name string, args ...string) string {
+func (s shell) run(t *testing.T, dir, name string, args ...string) string {
 	t.Helper()
 	var stderr strings.Builder
-	cmd := r.command(t, dir, name, args...)
+	cmd := s.command(t, dir, name, args...)
 	cmd.Stderr = &stderr
 	stdout, err := cmd.Output()
-	require.NoError(t, err, "%s\n%s", cmd, &stderr)
+	require.NoError(t, err, "%s\n%s%s", cmd, stdout, &stderr)
 	return string(stdout)
 }
 
