@@ -1,19 +1,18 @@
 version: 2
 
 updates:
-  # Dependabot changes one go.mod with "go get", so run .ci/tidy on its branches.
+  # Dependabot tidies all members of a workspace, which needs the library's version that they require.
+  # So its Go updates start with the first release. Run .ci/tidy on its branches.
   - package-ecosystem: gomod
     directories:
       - /
       - /bench
       - /bench/matrix
+      - /cmd/rcc
       - /examples
       - /internal/tools/installtest
-      - /rckgo/programs
-      # "go get" fails in these while the library's version that they require cannot be
-      # downloaded. Dependabot then only logs an error, and the weekly govulncheck covers them.
-      - /cmd/rcc
       - /rckafkago
+      - /rckgo/programs
       - /rcpostgres
       - /rcprom
     schedule:

@@ -21,6 +21,7 @@ jobs:
           go-version: "1.26"
           check-latest: true
           cache: false # a release takes nothing from other runs
+      - run: .ci/release --check "$GITHUB_REF_NAME"
       - run: .ci/archives "$GITHUB_REF_NAME"
       - name: Attach the archives to the tag's release
         env:

@@ -12,6 +12,7 @@ import (
 	"math/big"
 	"net"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -54,7 +55,7 @@ func TestInstallByVersion(t *testing.T) {
 		}
 		require.Contains(t, args, library+"/rcconsumer")
 		for path := range strings.FieldsSeq(r.run(t, dir, "go", args...)) {
-			require.Regexp(t, `^(example\.com/readcommitted|github\.com/(twmb/franz-go.*|klauspost/compress|pierrec/lz4/v4))$`, path)
+			require.Regexp(t, `^(`+regexp.QuoteMeta(library)+`|github\.com/(twmb/franz-go.*|klauspost/compress|pierrec/lz4/v4))$`, path)
 		}
 	})
 

@@ -29,14 +29,20 @@ type release struct {
 	bin     string // receives installed programs
 }
 
-// publish packs the workspace's modules into a file proxy.
-func publish(t *testing.T) *release {
+// workspace returns go.work, whose only replacement is the library's.
+func workspace(t *testing.T) *modfile.WorkFile {
 	t.Helper()
 	work, err := modfile.ParseWork("go.work", readFile(t, root, "go.work"), nil)
 	require.NoError(t, err)
 	require.Len(t, work.Replace, 1)
 	require.Equal(t, library, work.Replace[0].Old.Path)
+	return work
+}
 
+// publish packs the workspace's modules into a file proxy.
+func publish(t *testing.T) *release {
+	t.Helper()
+	work := workspace(t)
 	r := &release{version: work.Replace[0].Old.Version, bin: t.TempDir()}
 	proxy := t.TempDir()
 	for _, use := range work.Use {
@@ -45,13 +51,18 @@ func publish(t *testing.T) *release {
 
 	// A module cache never forgets a version, so the unreleased one goes into a
 	// temporary cache. The user's cache serves as a second proxy.
-	settings := strings.Fields(r.run(t, ".", "go", "env", "GOMODCACHE", "GOPROXY"))
+	settings := strings.Fields(r.run(t, ".", "go", "env", "GOMODCACHE", "GOPROXY", "GOSUMDB"))
 	r.env = []string{
 		"GOPROXY=" + fileURL(proxy) + "," + fileURL(filepath.Join(settings[0], "cache", "download")) + "," + settings[1],
 		"GOMODCACHE=" + t.TempDir(),
 		// The test can delete the module cache, and its path does not invalidate the build cache.
 		"GOFLAGS=-modcacherw -trimpath",
 		"GONOSUMDB=" + library,
+		// A user's private modules could bypass the proxy. An empty variable does not override "go env -w".
+		"GOENV=off",
+		"GOPRIVATE=",
+		"GONOPROXY=",
+		"GOSUMDB=" + settings[2],
 		"GOWORK=off",
 		"GOBIN=" + r.bin,
 	}
@@ -67,12 +78,17 @@ func pack(t *testing.T, dir, version, proxy string) *modfile.File {
 	var archive bytes.Buffer
 	require.NoError(t, zip.CreateFromDir(&archive, module.Version{Path: file.Module.Mod.Path, Version: version}, dir))
 
-	versions := filepath.Join(proxy, file.Module.Mod.Path, "@v")
+	// A proxy writes each capital as "!" and the small letter.
+	escapedPath, err := module.EscapePath(file.Module.Mod.Path)
+	require.NoError(t, err)
+	escapedVersion, err := module.EscapeVersion(version)
+	require.NoError(t, err)
+	versions := filepath.Join(proxy, escapedPath, "@v")
 	require.NoError(t, os.MkdirAll(versions, 0o755))
 	writeFile(t, versions, "list", version+"\n")
-	writeFile(t, versions, version+".info", fmt.Sprintf(`{"Version":%q}`, version))
-	writeFile(t, versions, version+".mod", string(text))
-	writeFile(t, versions, version+".zip", archive.String())
+	writeFile(t, versions, escapedVersion+".info", fmt.Sprintf(`{"Version":%q}`, version))
+	writeFile(t, versions, escapedVersion+".mod", string(text))
+	writeFile(t, versions, escapedVersion+".zip", archive.String())
 	return file
 }
 
