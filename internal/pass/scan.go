@@ -450,7 +450,10 @@ func (s *scratch) verdicts(o *Options, list []kmsg.FetchResponseTopicPartitionAb
 		list = nil
 	}
 	s.filterAborted(list)
-	return s.response.Judge(s.headers, s.list)
+	verdicts, anomalies := s.response.Judge(s.headers, s.list)
+	// Before a hidden gap, a marker that contradicts the list may be that of a later transaction. Its verdict is then
+	// harmless, because compaction has removed the records since they were held back, but a report would be false.
+	return verdicts, slices.DeleteFunc(anomalies, func(a abortset.Anomaly) bool { return 0 <= a.Batch && a.Batch < s.hiddenGap })
 }
 
 // audit passes the decided batches, which begin at index first, to o.Audit and appends the
