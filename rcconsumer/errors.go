@@ -158,7 +158,7 @@ func NeedsAction(err error) bool {
 		return false
 	}
 	if session, ok := errors.AsType[*kgo.ErrGroupSession](err); ok {
-		return monitor.IsRejectedLogin(session.Err) || broker.IsAuthorization(session.Err) || hasErrorCode(session.Err,
+		return broker.IsRejectedLogin(session.Err) || broker.IsAuthorization(session.Err) || hasErrorCode(session.Err,
 			kerr.FencedInstanceID, kerr.InvalidSessionTimeout, kerr.InconsistentGroupProtocol, kerr.InvalidGroupID,
 			kerr.UnsupportedVersion, kerr.UnsupportedAssignor, kerr.InvalidRegularExpression)
 	}
@@ -179,7 +179,7 @@ func NeedsAction(err error) bool {
 
 // classifyLogin lets [NeedsAction] tell whether a rejected login is recent. A group error keeps kgo's type.
 func (c *Consumer) classifyLogin(err error) error {
-	if session, ok := err.(*kgo.ErrGroupSession); ok && monitor.IsRejectedLogin(err) { //nolint:errorlint // kgo does not wrap it
+	if session, ok := err.(*kgo.ErrGroupSession); ok && broker.IsRejectedLogin(err) { //nolint:errorlint // kgo does not wrap it
 		return &kgo.ErrGroupSession{Err: c.monitor.Logins.Classify(session.Err)}
 	}
 	return c.monitor.Logins.Classify(err)

@@ -237,7 +237,7 @@ func causeOf(err error, fallback Cause) Cause {
 	switch {
 	case broker.IsAuthorization(err):
 		return CauseMissingRight
-	case monitor.IsRejectedLogin(err):
+	case broker.IsRejectedLogin(err):
 		return CauseAuthentication
 	case hasErrorCode(err, kerr.UnknownTopicOrPartition, kerr.UnknownTopicID, kerr.InconsistentTopicID, kerr.InvalidTopicException):
 		return CauseTopic

@@ -10,7 +10,6 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"example.com/readcommitted/internal/broker"
-	"example.com/readcommitted/rcconsumer/internal/monitor"
 	"example.com/readcommitted/rcconsumer/internal/notify"
 	"example.com/readcommitted/rcconsumer/internal/partition"
 )
@@ -77,7 +76,7 @@ func (c *Consumer) injectError(topic string, partition int32, err error) {
 // reportAuthFailure queues an authentication or authorization error for polls,
 // at most once per partition.RepeatErrorAfter. It ignores other errors.
 func (c *Consumer) reportAuthFailure(err error) {
-	if !monitor.IsRejectedLogin(err) && !broker.IsAuthorization(err) {
+	if !broker.IsRejectedLogin(err) && !broker.IsAuthorization(err) {
 		return
 	}
 	if now := time.Now(); now.Sub(c.authFailureReported.Get(c.monitor.Start)) >= partition.RepeatErrorAfter {

@@ -42,10 +42,10 @@ func isOutage(err error) bool {
 	return broker.IsRetriable(err) && !isMissingTopic(err) || isRecentRejection(err)
 }
 
-func isRejectedLogin(err error) bool { return broker.IsSASL(err) || broker.IsTLS(err) }
-
 // isRecentRejection reports whether a poll or a commit has met a rejected login that may be part of a rotation.
-func isRecentRejection(err error) bool { return isRejectedLogin(err) && !rcconsumer.NeedsAction(err) }
+func isRecentRejection(err error) bool {
+	return broker.IsRejectedLogin(err) && !rcconsumer.NeedsAction(err)
+}
 
 func isRebalance(err error) bool {
 	return errors.Is(err, kerr.RebalanceInProgress) || errors.Is(err, kerr.IllegalGeneration) || errors.Is(err, kerr.UnknownMemberID)

@@ -29,7 +29,7 @@ func (r *Reader) listOffset(ctx context.Context, timestamp int64) (int64, error)
 		}
 		var limit time.Duration
 		switch {
-		case isRejectedLogin(err) && r.monitor.loggedIn.Load(): // it may be part of a rotation, and kgo does not retry it
+		case broker.IsRejectedLogin(err) && r.monitor.loggedIn.Load(): // it may be part of a rotation, and kgo does not retry it
 			limit = electionTime
 		case !broker.IsRetriable(err), !found && isMissingTopic(err):
 		case found, clock.sinceSuspension() <= clock.since(began): // kgo's retries count the time asleep

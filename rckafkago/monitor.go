@@ -14,13 +14,12 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"example.com/readcommitted/internal/broker"
 )
 
 // electionTime is how long a cluster may take to replace a dead leader.
 const electionTime = 30 * time.Second
-
-// loginGrace is how long a rejected login needs no action; see rcconsumer.NeedsAction.
-const loginGrace = time.Minute
 
 // monitor counts events for Stats, and decides when a retried failure becomes an error.
 type monitor struct {
@@ -272,22 +271,22 @@ func (m *monitor) countDial(took time.Duration) {
 }
 
 // OnBrokerConnect implements kgo.HookBrokerConnect.
-func (m *monitor) OnBrokerConnect(broker kgo.BrokerMetadata, took time.Duration, _ net.Conn, err error) {
+func (m *monitor) OnBrokerConnect(meta kgo.BrokerMetadata, took time.Duration, _ net.Conn, err error) {
 	m.countDial(took)
 	m.update(func() {
 		switch {
 		case err == nil:
 			m.loggedIn.Store(true)
-			delete(m.dials, broker.NodeID)
+			delete(m.dials, meta.NodeID)
 		case !errors.Is(err, context.Canceled):
-			dials := m.dials[broker.NodeID]
-			m.dials[broker.NodeID] = failedDials{count: dials.count + 1, since: cmp.Or(dials.since, m.clock.now()), latest: err}
+			dials := m.dials[meta.NodeID]
+			m.dials[meta.NodeID] = failedDials{count: dials.count + 1, since: cmp.Or(dials.since, m.clock.now()), latest: err}
 			if len(m.dials) >= m.seeds {
 				m.failing.Store(true)
 			}
 			m.failLocked(&m.connect, err, m.retryLimit())
-			if isRejectedLogin(err) {
-				m.failLocked(&m.login, err, loginGrace)
+			if broker.IsRejectedLogin(err) {
+				m.failLocked(&m.login, err, broker.LoginGrace)
 			}
 		}
 	})

@@ -24,11 +24,14 @@ import (
 	"github.com/twmb/franz-go/pkg/kversion"
 	"github.com/twmb/franz-go/pkg/sasl/scram"
 
+	"example.com/readcommitted/internal/broker"
 	"example.com/readcommitted/internal/testkit/kafkatest"
 	"example.com/readcommitted/internal/testkit/servicetest"
 	"example.com/readcommitted/rcconsumer"
 	"example.com/readcommitted/rcworker"
 )
+
+func TestLoginGraceIsTheConsumers(t *testing.T) { require.Equal(t, broker.LoginGrace, loginGrace) }
 
 func TestRealConflictingOptionIsNoRejectedLogin(t *testing.T) {
 	t.Parallel()

@@ -14,6 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"example.com/readcommitted/internal/broker"
 	"example.com/readcommitted/internal/testkit/kafkatest"
 	"example.com/readcommitted/rcconsumer"
 )
@@ -32,6 +33,8 @@ func TestPollErrorsFollowNeedsAction(t *testing.T) {
 		}
 	})
 }
+
+func TestLoginGraceIsTheConsumers(t *testing.T) { require.Equal(t, broker.LoginGrace, loginGrace) }
 
 // TestLastCommitOutlastsRejectedLogins has the error that is one.
 func TestTimeoutIsNoRejectedLogin(t *testing.T) {

@@ -67,6 +67,15 @@ func IsAuthorization(err error) bool {
 		kerr.ClusterAuthorizationFailed, kerr.TransactionalIDAuthorizationFailed)
 }
 
+// LoginGrace is how long a broker may reject logins before that counts as a wrong setting.
+// rcworker and rcpostgres use only the public API, so each has a copy.
+const LoginGrace = time.Minute
+
+// IsRejectedLogin reports whether err is a SASL or TLS handshake failure.
+func IsRejectedLogin(err error) bool {
+	return IsSASL(err) || IsTLS(err) || errors.Is(err, kerr.SecurityDisabled)
+}
+
 // IsSASL reports whether a broker rejected SASL authentication.
 func IsSASL(err error) bool {
 	return isOneOf(err, kerr.SaslAuthenticationFailed, kerr.UnsupportedSaslMechanism, kerr.IllegalSaslState)

@@ -5,22 +5,11 @@ import (
 	"sync"
 	"time"
 
-	"github.com/twmb/franz-go/pkg/kerr"
-
 	"example.com/readcommitted/internal/broker"
 )
 
 // While a password or a certificate is rotated, a broker can reject a few logins of a correct client. The error is
 // the same as for a wrong setting, so only its duration tells the two apart.
-
-// loginGrace is how long a broker may reject logins before that counts as a wrong setting.
-// rcworker and rcpostgres use only the public API, so each has a copy.
-const loginGrace = time.Minute
-
-// IsRejectedLogin reports whether err is a SASL or TLS handshake failure.
-func IsRejectedLogin(err error) bool {
-	return broker.IsSASL(err) || broker.IsTLS(err) || errors.Is(err, kerr.SecurityDisabled)
-}
 
 // RecentRejectionError is a rejected login that may be part of a rotation.
 type RecentRejectionError struct{ Err error }
@@ -41,7 +30,7 @@ type Logins struct {
 	// rejections has each broker's streak since it last accepted a login.
 	rejections map[int32]Streak
 	// allRejections is the streak since any broker accepted one. In a large cluster, the retries may never return to
-	// the same broker within loginGrace.
+	// the same broker within broker.LoginGrace.
 	allRejections Streak
 }
 
@@ -53,7 +42,7 @@ func (l *Logins) record(node int32, err error, now time.Time) {
 		l.accepted = true
 		l.allRejections.Reset()
 		delete(l.rejections, node)
-	case IsRejectedLogin(err):
+	case broker.IsRejectedLogin(err):
 		if l.rejections == nil {
 			l.rejections = make(map[int32]Streak)
 		}
@@ -73,14 +62,16 @@ func continued(s Streak, err error, now time.Time) Streak {
 }
 
 // Classify wraps a rejected login in a [RecentRejectionError] if a login has succeeded before, and no broker has only
-// rejected them for loginGrace. It returns other errors unchanged.
+// rejected them for broker.LoginGrace. It returns other errors unchanged.
 func (l *Logins) Classify(err error) error {
-	if err == nil || !IsRejectedLogin(err) {
+	if err == nil || !broker.IsRejectedLogin(err) {
 		return err
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	lasts := func(s Streak) bool { return s.Last.Sub(s.Since) >= loginGrace && time.Since(s.Last) <= FailureTTL }
+	lasts := func(s Streak) bool {
+		return s.Last.Sub(s.Since) >= broker.LoginGrace && time.Since(s.Last) <= FailureTTL
+	}
 	if !l.accepted || lasts(l.allRejections) {
 		return err
 	}
