@@ -123,7 +123,13 @@ func (a *Audit) ObserveAll(dst []Anomaly, batches []Batch, verdicts []Verdict) [
 // Clear discards all tracked state. Call it after a seek, an offset reset, a
 // skip to the log start offset, log truncation, a new assignment or a topic ID
 // change.
-func (a *Audit) Clear() { a.open.clear() }
+func (a *Audit) Clear() {
+	// A compacted log can have a gap before each batch, and none should pay for an earlier peak of producers.
+	if a.open.isSparse() {
+		a.open = producerTable[openTxn]{}
+	}
+	a.open.clear()
+}
 
 // Rewind prepares for batches of the same log from an earlier offset on, as after the caller has
 // dropped buffered records. Unlike Clear, it keeps the open transactions that began below that offset.

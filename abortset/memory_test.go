@@ -115,3 +115,21 @@ func TestAuditOfSequentialTransactionsStaysSmall(t *testing.T) {
 	}
 	require.Len(t, a.open.slots, 2)
 }
+
+func TestAuditShrinksAtAGapAfterAPeak(t *testing.T) {
+	var a Audit
+	const peak = 1000
+	for i := range int64(2 * peak) {
+		kind := Transactional
+		if i >= peak {
+			kind = Commit
+		}
+		a.Observe(Batch{BaseOffset: i, LastOffset: i, ProducerID: i % peak, Kind: kind}, Deliver)
+	}
+	a.Clear()
+	require.Greater(t, len(a.open.slots), peak, "an empty table costs nothing to clear")
+	for _, offset := range []int64{2 * peak, 2*peak + 2} {
+		a.Observe(Batch{BaseOffset: offset, LastOffset: offset, Kind: Transactional}, Deliver)
+	}
+	require.Len(t, a.open.slots, 2)
+}

@@ -116,6 +116,9 @@ func (t *producerTable[V]) retain(keep func(*V) bool) {
 	t.rehash(len(t.slots))
 }
 
+// isSparse reports whether clear would zero far more slots than there are producers.
+func (t *producerTable[V]) isSparse() bool { return t.len > 0 && len(t.slots) > 32*t.len }
+
 // clear removes all producers. It frees the memory for more than maxRetained.
 func (t *producerTable[V]) clear() {
 	if len(t.slots) > 2*maxRetained {
