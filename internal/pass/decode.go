@@ -77,6 +77,11 @@ func (d *Decoder) Expect(records int) { d.shared = sharedSlabs{expected: records
 // bytes. A shared allocation counts for the batch that has caused it.
 func (d *Decoder) Size() int64 { return d.size }
 
+// Spare returns the part of the sizes so far that only later batches can use.
+func (d *Decoder) Spare() int64 {
+	return int64(len(d.shared.records))*RecordSize + int64(len(d.shared.headers))*headerSize
+}
+
 // slabRecords is the maximum number of records per allocation. The record count
 // in a batch header is untrusted and must not size an allocation by itself.
 const slabRecords = 1024

@@ -131,3 +131,18 @@ func TestSmallBatchesOfAChunkShareAllocations(t *testing.T) {
 	})
 	require.Less(t, allocs, float64(batches/2))
 }
+
+func TestSharedAllocationsDoNotEndAChunk(t *testing.T) {
+	var log batchtest.Log
+	for offset := range int64(100) {
+		r := batchtest.At(offset)
+		r.Headers = make([]kmsg.Header, 16)
+		log = append(log, batchtest.Data(offset, offset).With(r))
+	}
+	kept, d := new(pass.Scanner).Scan(pass.Options{}, log.Bytes(), nil).Kept, new(pass.Decoder)
+	var one, c Chunk
+	require.NoError(t, one.Decode(d, kept[:1], Limit{Records: 1, Bytes: 1}))
+	require.NoError(t, c.Decode(d, kept, Limit{Records: 100, Bytes: 8 * one.Size}))
+	require.Len(t, c.Records, 8)
+	require.Greater(t, c.Charged, 9*one.Size, "the unused memory is charged")
+}
