@@ -345,7 +345,7 @@ func (s *scratch) extent(fetchOffset int64) Extent {
 		e.First = min(fetchOffset, h.BaseOffset)
 	}
 	e.End = s.headers[len(s.headers)-1].LastOffset + 1
-	e.Bytes = int64(s.bytes - s.sizeOf(0, first))
+	e.Bytes = int64(s.sizeOf(first, len(s.headers)))
 	controls := s.controls
 	for _, h := range s.headers[:first] {
 		if h.Kind != abortset.Plain && h.Kind != abortset.Transactional {
