@@ -348,9 +348,11 @@ func TestRandomLogsWithFences(t *testing.T) {
 				step, n := sc.program(r, random, opts), 0
 				for at := 0; at < len(lsos); at += 1 + random.IntN(len(lsos)) {
 					r.setLSO(lsos[at])
-					for ; !r.caughtUpWith(lsos[at]); n++ {
+					// A seek moves a partition back before its last marker, so all may never be caught up at once.
+					for caughtUp := r.caughtUpWith(lsos[at]); len(caughtUp) < sc.Partitions; n++ {
 						require.Less(t, env.Elapsed(), 30*time.Minute, "stalled at %v below %d", r.stored, lsos[at])
 						step(n)
+						maps.Copy(caughtUp, r.caughtUpWith(lsos[at]))
 					}
 				}
 				sc.checkRequests(r)
@@ -370,14 +372,16 @@ func (r *replicaRead) setLSO(lso int64) {
 	})
 }
 
-// caughtUpWith reports whether all partitions are caught up with an LSO, and checks that those have no record left.
-func (r *replicaRead) caughtUpWith(lso int64) bool {
-	all := true
+// caughtUpWith returns the partitions that are caught up with an LSO, and checks that they have no record left.
+func (r *replicaRead) caughtUpWith(lso int64) map[int32]bool {
+	partitions := map[int32]bool{}
 	for p, log := range r.logs {
 		position, _ := r.client.Position(rctest.Topic, p)
 		caughtUp, left := position.LastStableOffset == lso && position.CaughtUp(), log.Committed(r.stored[p])
 		require.False(r.t, caughtUp && len(left) > 0 && left[0] < lso, "partition %d is caught up too early", p)
-		all = all && caughtUp
+		if caughtUp {
+			partitions[p] = true
+		}
 	}
-	return all
+	return partitions
 }
