@@ -57,7 +57,9 @@ func writeLicenses(program, output string) error {
 	for _, p := range packages {
 		switch {
 		case p.Standard:
-			err = addFiles(files, "Go", p.Root, p.Root)
+			// Debian's Go lacks the files in its root. This module has the same ones.
+			terms := filepath.Join(p.Root, "src/vendor/golang.org/x/crypto")
+			err = addFiles(files, "Go", terms, terms)
 		case !p.Module.Main:
 			err = addFiles(files, p.Module.Path+" "+p.Module.Version, p.Module.Dir, p.Dir)
 		}

@@ -2,6 +2,9 @@ package main
 
 import (
 	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
 	"testing"
 	"testing/fstest"
 
@@ -44,4 +47,20 @@ func TestFailsForAModuleWithoutLicence(t *testing.T) {
 	enterProgram(t, "NOTICE")
 	require.ErrorContains(t, writeLicenses(".", "out"), "example.org/dep v1.0.0 has no licence file")
 	require.NoFileExists(t, "out")
+}
+
+func TestGoNeedsNoLicenceInItsRoot(t *testing.T) {
+	enterProgram(t, "LICENSE")
+	output, err := exec.CommandContext(t.Context(), "go", "env", "GOROOT").Output()
+	require.NoError(t, err)
+	packaged := t.TempDir()
+	for _, name := range []string{"VERSION", "pkg", "src"} {
+		require.NoError(t, os.Symlink(filepath.Join(strings.TrimSpace(string(output)), name), filepath.Join(packaged, name)))
+	}
+	t.Setenv("GOROOT", packaged)
+	require.NoError(t, writeLicenses(".", "out"))
+
+	text, err := os.ReadFile("out")
+	require.NoError(t, err)
+	require.Regexp(t, "==== Go: LICENSE ====\n\nCopyright .* The Go Authors", string(text))
 }
