@@ -145,7 +145,7 @@ func TestReleaseTagsOnlyACheckedCommit(t *testing.T) {
 	for _, version := range []string{"v1.7.0-rc.1", "v1.7.0"} {
 		output := c.run(".ci/release", version)
 		nested := []string{"cmd/rcc/" + version, "rckafkago/" + version, "rcpostgres/" + version, "rcprom/" + version}
-		require.Contains(t, output, "origin rehearsal "+version+"\n")
+		require.Contains(t, output, "origin rehearsal "+version+" &&\n")
 		require.Contains(t, output, "origin "+strings.Join(nested, " ")+"\n")
 		require.ElementsMatch(t, append(nested, version), strings.Fields(c.run("git", "tag", "--points-at", "HEAD")))
 		require.Empty(t, c.run("git", "status", "--porcelain"))
@@ -160,6 +160,39 @@ func TestReleaseTagsOnlyACheckedCommit(t *testing.T) {
 		c.requireRefusal("## Unreleased", ".ci/release", "v1.10.0")
 		c.commit("CHANGELOG.md", openChangelog+c.read("CHANGELOG.md"))
 	}
+}
+
+func TestReleaseNeedsThePathOfItsOrigin(t *testing.T) {
+	c := newClone(t)
+	c.run(".ci/rename", "github.com/owner/name")
+	for _, prefix := range []string{"https://github.com/", "git@github.com:", "ssh://git@github.com/"} {
+		c.run("git", "remote", "set-url", "origin", prefix+"owner/name-2.git")
+		c.requireRefusal("run .ci/rename github.com/owner/name-2\n", ".ci/release", "--check", "v1.7.0")
+		c.run("git", "remote", "set-url", "origin", prefix+"Owner/name.git")
+		c.requireRefusal("go.work has version", ".ci/release", "--check", "v1.7.0")
+	}
+	c.run("git", "remote", "remove", "origin")
+	c.requireRefusal("go.work has version", ".ci/release", "--check", "v1.7.0")
+}
+
+func TestRejectedPushPublishesNothingAndCanBeUndone(t *testing.T) {
+	c := newClone(t)
+	c.run(".ci/rename", newPath)
+	c.stubInstallation(0)
+	origin := t.TempDir()
+	c.run("git", "clone", "--bare", "--shared", ".", origin)
+	c.run("git", "remote", "set-url", "origin", origin)
+	c.commit("merged", "")
+	c.run("git", "push", "origin", "rehearsal")
+	c.run("git", "reset", "--hard", "HEAD~")
+	before := c.state()
+
+	_, commands, _ := strings.Cut(c.run(".ci/release", "v1.7.0"), "run:\n")
+	pushes, undo, _ := strings.Cut(commands, "If the first push is rejected, undo the release with:\n")
+	c.requireRefusal("[rejected]", "bash", "-c", pushes)
+	require.Empty(t, c.run("git", "ls-remote", "--tags", "origin"))
+	c.run("bash", "-c", undo)
+	require.Equal(t, before, c.state())
 }
 
 // The release and the static checks each install the modules through a local proxy.
