@@ -15,6 +15,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kversion"
 
 	"example.com/readcommitted/bench/internal/link"
+	"example.com/readcommitted/internal/broker"
 )
 
 // Writer writes to one cluster. It is safe for concurrent use on distinct topics.
@@ -134,11 +135,11 @@ func (t *Topic) produce(ctx context.Context, txnID *string, batches ...kmsg.Prod
 	return nil
 }
 
-// retry repeats f for up to two minutes while the broker asks for another attempt.
+// retry repeats f for up to two minutes while its error is retriable. That includes a connection that a restart has closed.
 func retry(ctx context.Context, pause time.Duration, f func() error) error {
 	for start := time.Now(); ; time.Sleep(pause) {
 		err := f()
-		again := kerr.IsRetriable(err) || errors.Is(err, kerr.ConcurrentTransactions)
+		again := broker.IsRetriable(err) || errors.Is(err, kerr.ConcurrentTransactions)
 		if !again || ctx.Err() != nil || time.Since(start) > 2*time.Minute {
 			return err
 		}

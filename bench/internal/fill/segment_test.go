@@ -11,6 +11,7 @@ import (
 	"example.com/readcommitted/bench/internal/checksum"
 	"example.com/readcommitted/bench/internal/dataset"
 	"example.com/readcommitted/bench/internal/workload"
+	"example.com/readcommitted/internal/testkit/kafkatest"
 	"example.com/readcommitted/segment"
 )
 
@@ -47,6 +48,26 @@ func TestSegmentsHaveTheShapeAndChecksumOfTheirWorkload(t *testing.T) {
 			sum, _ := s.Sums()
 			require.NoError(t, delivered.Verify(sum))
 		})
+	}
+}
+
+// A short restart leaves the writer with closed connections that it has not yet dropped as idle.
+func TestRealBrokerRecoversSegments(t *testing.T) {
+	c := kafkatest.Real(t, kafkatest.Config{Private: true, Control: true})
+	w, err := NewWriter(c.Addrs()[0], nil)
+	require.NoError(t, err)
+	defer w.Close()
+	var shapes []dataset.Shape
+	for _, load := range workload.All() {
+		if load.Shape.Producers > 0 {
+			shapes = append(shapes, load.Shape.Scaled(0.025))
+		}
+	}
+	require.NotEmpty(t, shapes)
+
+	require.NoError(t, w.Segments(t.Context(), c.Local().Node(0), shapes))
+	for _, s := range shapes {
+		c.WaitLSO(t, s.Topic(), s.Partitions-1, s.Offset(s.Batches()))
 	}
 }
 
