@@ -7,6 +7,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"example.com/readcommitted/abortset"
 	"example.com/readcommitted/internal/pass"
 	"example.com/readcommitted/internal/testkit/batchtest"
 )
@@ -162,6 +163,47 @@ func TestSearchThatLacksRoomStartsOverOnlyOnce(t *testing.T) {
 		res := scan(o, responses[o.FetchOffset()])
 		o.Offset = res.Next
 		o.Undecided = res.Undecided
+	}
+}
+
+// A batch that begins below the fetch offset and lacks records may hide a gap. No other batch may cost an anomaly.
+func TestAnomaliesAfterUndecidedBatches(t *testing.T) {
+	type (
+		log     = batchtest.Log
+		anomaly struct {
+			kind            abortset.AnomalyKind
+			offset, foundAt int64
+		}
+	)
+	data, commit, abort := batchtest.Data, batchtest.Commit, batchtest.Abort
+	first, rebuilt := data(2, 2).Txn(7), data(0, 5).Keep(5).Txn(8)
+	for name, test := range map[string]struct {
+		undecided, next log
+		want            anomaly
+	}{
+		"in the batch that may hide a gap": {
+			log{first}, log{rebuilt, abort(6, 8), commit(7, 7)}, anomaly{abortset.Missing, 3, 3},
+		},
+		"at a marker after that batch": {
+			log{first}, log{rebuilt, data(6, 6).Txn(8).Epoch(1), commit(7, 8), commit(8, 7)}, anomaly{abortset.Unmarked, 3, 7},
+		},
+		"across a compacted batch": {
+			log{first, data(3, 5).Keep(5).Txn(7).Epoch(1)}, log{commit(6, 7)}, anomaly{abortset.Unmarked, 2, 6},
+		},
+		"in a whole batch below the start": {
+			log{data(1, 3).Txn(7)}, log{abort(4, 7)}, anomaly{abortset.Missing, 1, 1},
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			o := pass.Options{Offset: 2, Hold: hold(math.MaxInt64, math.MaxInt), Audit: new(abortset.Audit)}
+			require.Empty(t, scanOn(&o, test.undecided.Bytes()).Anomalies)
+			require.True(t, o.Undecided.Pending())
+
+			var s pass.Scanner
+			found := s.Scan(o, test.next.Bytes(), nil).Anomalies
+			require.Len(t, found, 1)
+			require.Equal(t, test.want, anomaly{found[0].Kind, found[0].Offset, s.OffsetOf(found[0])})
+		})
 	}
 }
 
