@@ -15,9 +15,9 @@ import (
 )
 
 // InGroup returns the options to consume [Topic] in the test group, followed by
-// opts.
+// opts. The result has no spare capacity, so parallel tests can each append to it.
 func InGroup(opts ...kgo.Opt) []kgo.Opt {
-	return append([]kgo.Opt{kgo.ConsumerGroup("g"), kgo.ConsumeTopics(Topic)}, opts...)
+	return slices.Clip(append([]kgo.Opt{kgo.ConsumerGroup("g"), kgo.ConsumeTopics(Topic)}, opts...))
 }
 
 // BalancerOpts maps each partition assignment strategy to its options.
