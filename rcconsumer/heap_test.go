@@ -1,6 +1,7 @@
 package rcconsumer_test
 
 import (
+	"bytes"
 	"math/rand/v2"
 	"runtime"
 	"testing"
@@ -73,6 +74,36 @@ func testResponsesAreNotRetained(t *testing.T, mode kgo.Opt) {
 			rctest.RequireEmptyPoll(t, c, time.Second)
 		}
 		require.Less(t, meter.live(), int64(rctest.MiB))
+	})
+}
+
+// An outbox has one record in each batch. A record that shared an allocation with its neighbours would keep their
+// bytes alive, and so the whole response.
+func TestResponseOfAClonedRecordIsNotRetained(t *testing.T) {
+	const records, every = 4000, 200
+	rctest.WithSerialEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
+		meter := stubAll(env, 1, func(int32) (log batchtest.Log) {
+			for offset := range int64(records) {
+				r := batchtest.At(offset)
+				r.Value = make([]byte, 4000)
+				r.Headers = []kmsg.Header{{Key: "trace", Value: batchtest.Value(offset)}}
+				log = append(log, batchtest.Data(offset, offset).With(r))
+			}
+			return log
+		})
+		c := env.Consumer(meter.opts()...)
+		var kept []*kgo.Record
+		for _, r := range rctest.CollectRecords(t, c, records) {
+			if r.Offset%every == 0 {
+				r.Key = bytes.Clone(r.Key)
+				r.Value = bytes.Clone(r.Value)
+				r.Headers[0].Value = bytes.Clone(r.Headers[0].Value)
+				kept = append(kept, r)
+			}
+		}
+		require.Less(t, meter.live(), int64(rctest.MiB), "the responses have 16 MB")
+		require.Len(t, kept, records/every)
+		runtime.KeepAlive(kept)
 	})
 }
 

@@ -145,17 +145,3 @@ func TestProcessFetchPartitionDoesNotTrustRecordCount(t *testing.T) {
 	require.Zero(t, next)
 	require.Less(t, after.TotalAlloc-before.TotalAlloc, uint64(24<<20), "%d bytes were fetched", len(rp.RecordBatches))
 }
-
-func TestProcessFetchPartitionSharesAllocationsAmongSmallBatches(t *testing.T) {
-	const batches = 100
-	var log batchtest.Log
-	for offset := range int64(batches) {
-		log = append(log, batchtest.Data(offset, offset))
-	}
-	rp := &kmsg.FetchResponseTopicPartition{RecordBatches: log.Bytes()}
-	allocs := testing.AllocsPerRun(1, func() {
-		fp, _, _ := rcconsumer.ProcessFetchPartition(rcconsumer.PassOptions{}, rp)
-		require.Len(t, fp.Records, batches)
-	})
-	require.Less(t, allocs, float64(batches/2))
-}

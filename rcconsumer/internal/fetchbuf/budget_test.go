@@ -116,33 +116,3 @@ func TestUndecidedBatchesBorrowHalfOfTheLimit(t *testing.T) {
 	b.AddUndecided(-59 * mib)
 	require.EqualValues(t, (10+49)*mib, b.UndecidedRoom(true), "only free bytes can be borrowed")
 }
-
-func TestSmallBatchesOfAChunkShareAllocations(t *testing.T) {
-	const batches = 100
-	var log batchtest.Log
-	for offset := range int64(batches) {
-		log = append(log, batchtest.Data(offset, offset))
-	}
-	kept, d := new(pass.Scanner).Scan(pass.Options{}, log.Bytes(), nil).Kept, new(pass.Decoder)
-	allocs := testing.AllocsPerRun(1, func() {
-		var c Chunk
-		require.NoError(t, c.Decode(d, kept, Limit{Records: batches, Bytes: 1 << 20}))
-		require.Len(t, c.Records, batches)
-	})
-	require.Less(t, allocs, float64(batches/2))
-}
-
-func TestSharedAllocationsDoNotEndAChunk(t *testing.T) {
-	var log batchtest.Log
-	for offset := range int64(100) {
-		r := batchtest.At(offset)
-		r.Headers = make([]kmsg.Header, 16)
-		log = append(log, batchtest.Data(offset, offset).With(r))
-	}
-	kept, d := new(pass.Scanner).Scan(pass.Options{}, log.Bytes(), nil).Kept, new(pass.Decoder)
-	var one, c Chunk
-	require.NoError(t, one.Decode(d, kept[:1], Limit{Records: 1, Bytes: 1}))
-	require.NoError(t, c.Decode(d, kept, Limit{Records: 100, Bytes: 8 * one.Size}))
-	require.Len(t, c.Records, 8)
-	require.Greater(t, c.Charged, 9*one.Size, "the unused memory is charged")
-}
