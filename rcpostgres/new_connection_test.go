@@ -271,12 +271,14 @@ func TestTrials(t *testing.T) {
 	server.Exec(Schema + paymentTables)
 	server.Set("synchronous_commit", "off")
 	for name, test := range map[string]func(*testing.T, *servicetest.Postgres){
-		"full pool":   testFullPoolKeepsItsConnections,
-		"hooks":       testTrialRunsTheHooks,
-		"migration":   testMigrationRetiresOldConnections,
-		"silent host": testOnlyOneTrialWaitsForASilentHost,
-		"slow login":  testSlowLoginSparesWorkingConnections,
-		"standby":     testTrialsLeaveAStandby,
+		"full pool":          testFullPoolKeepsItsConnections,
+		"hooks":              testTrialRunsTheHooks,
+		"migration":          testMigrationRetiresOldConnections,
+		"parameter types":    testTrialKeepsParameterTypes,
+		"prepared statement": testTrialRenewsAPreparedStatement,
+		"silent host":        testOnlyOneTrialWaitsForASilentHost,
+		"slow login":         testSlowLoginSparesWorkingConnections,
+		"standby":            testTrialsLeaveAStandby,
 	} {
 		t.Run(name, func(t *testing.T) { test(t, server) })
 	}
@@ -304,6 +306,62 @@ func testFullPoolKeepsItsConnections(t *testing.T, server *servicetest.Postgres)
 	server.Exec("ALTER ROLE sink CONNECTION LIMIT 0")
 	w.requireAllRejected(t)
 	require.ElementsMatch(t, pids, fillPool(t, db, 3))
+}
+
+// preparedWriter has a full pool, whose connections have all prepared the statement. Apply runs it with the value of each record.
+func preparedWriter[T int64 | map[string]int64](t *testing.T, server *servicetest.Postgres, mode, statement string, value func(offset int64) T, offsets ...int64) *writer {
+	w := newWriterWith(t, server, poolConfig(t, servicetest.URL(server)+" default_query_exec_mode="+mode), service{settings: []string{withSQL}}, offsets...)
+	d := w.db.(*sqlDatabase)
+	d.db.SetMaxOpenConns(3)
+	d.db.SetMaxIdleConns(3)
+	prepared, err := d.db.PrepareContext(t.Context(), statement)
+	require.NoError(t, err)
+	t.Cleanup(func() { require.NoError(t, prepared.Close()) })
+	for range 3 {
+		tx, err := d.db.BeginTx(t.Context(), nil)
+		require.NoError(t, err)
+		defer func() { require.NoError(t, tx.Rollback()) }()
+		require.NoError(t, tx.StmtContext(t.Context(), prepared).Close())
+	}
+	d.cfg.Apply = func(ctx context.Context, tx *sql.Tx, records []*kgo.Record) error {
+		stmt := tx.StmtContext(ctx, prepared)
+		defer stmt.Close()
+		for _, r := range records {
+			if _, err := stmt.ExecContext(ctx, value(r.Offset)); err != nil {
+				return rcworker.Permanent(err)
+			}
+		}
+		return nil
+	}
+	return w
+}
+
+func testTrialRenewsAPreparedStatement(t *testing.T, server *servicetest.Postgres) {
+	for _, mode := range []string{"cache_statement", "cache_describe", "describe_exec"} {
+		t.Run(mode, func(t *testing.T) {
+			server.Exec("DROP TABLE IF EXISTS widened; CREATE TABLE widened (v int)")
+			w := preparedWriter(t, server, mode, "\n\tINSERT INTO widened VALUES ($1);\n", func(offset int64) int64 { return (offset + 1) << 40 }, 0, 1, 2, 3, 4)
+			db := w.db.(*sqlDatabase).db
+			pids := fillPool(t, db, 3)
+			server.Exec("ALTER TABLE widened ALTER v TYPE bigint")
+			require.NoError(t, w.attempt(t.Context()))
+			require.Equal(t, rcworker.Stats{Handled: 5}, w.Stats())
+			require.Equal(t, "5", server.Exec("SELECT count(*) FROM widened"))
+			require.ElementsMatch(t, pids, fillPool(t, db, 3))
+		})
+	}
+}
+
+// In two of the modes, pgx can encode a map only for a statement that is still prepared.
+func testTrialKeepsParameterTypes(t *testing.T, server *servicetest.Postgres) {
+	for _, mode := range []string{"cache_statement", "cache_describe", "describe_exec", "exec", "simple_protocol"} {
+		t.Run(mode, func(t *testing.T) {
+			divisor := func(offset int64) map[string]int64 { return map[string]int64{"n": offset} }
+			w := preparedWriter(t, server, mode, "SELECT 1 / ($1::jsonb ->> 'n')::int", divisor, 0, 1, 2)
+			require.NoError(t, w.attempt(t.Context()))
+			require.Equal(t, rcworker.Stats{Accepted: 1, Handled: 2}, w.Stats())
+		})
+	}
 }
 
 func testTrialRunsTheHooks(t *testing.T, server *servicetest.Postgres) {
