@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 	"github.com/twmb/franz-go/pkg/kversion"
@@ -122,4 +123,40 @@ func (s suspension) test(t *testing.T, c *kafkatest.Cluster) {
 		e.RequireOutput("abc")
 	}
 	require.Equal(t, initsBefore, inits.Load(), "a new producer ID would fence a successor")
+}
+
+// A member that blocks rebalances and is too slow loses its partitions as a suspended one does. Only the repetition tells them apart.
+func TestRealSecondTimeoutInARowIsAnError(t *testing.T) {
+	t.Parallel()
+	for name, test := range map[string]struct {
+		between func(*rctest.ETL)
+		want    error
+	}{
+		"in a row":               {func(*rctest.ETL) {}, kerr.InvalidProducerEpoch},
+		"after an empty commit":  {func(e *rctest.ETL) { require.NoError(e.T, e.Begin()); e.RequireCommit() }, kerr.InvalidProducerEpoch},
+		"after committed output": {func(e *rctest.ETL) { e.Copy("a"); e.RequireCommit() }, nil},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			c := kafkatest.Real(t, kafkatest.Config{})
+			if c.TransactionVersion(t) < 2 {
+				t.Skip("the first timeout is an error below transaction.version 2")
+			}
+			e := rctest.NewETL(t, c, kgo.BlockRebalanceOnPoll(), kgo.TransactionTimeout(3*time.Second), kgo.HeartbeatInterval(200*time.Millisecond))
+			timeOut := func(want error) {
+				require.NoError(t, e.Begin())
+				e.Poll(1)
+				output, err := e.ProduceSync(t.Context(), kgo.StringRecord("slow")).First()
+				require.NoError(t, err)
+				e.Client().ForceRebalance()
+				c.WaitLSO(t, e.Out, 0, output.Offset+2)
+				require.Error(t, e.ProduceSync(t.Context(), kgo.StringRecord("late")).FirstErr())
+				e.RequireEnd(kgo.TryCommit, false, want)
+				e.AllowRebalance()
+			}
+			timeOut(nil)
+			test.between(e)
+			timeOut(test.want)
+		})
+	}
 }
