@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"time"
 
@@ -178,6 +179,39 @@ func TestRejectedLoginsThatLastStopRun(t *testing.T) {
 				require.Less(t, time.Since(began), 5*time.Second)
 			})
 		})
+	}
+}
+
+// A broker that restarts may reject logins until it has loaded the credentials.
+func TestOutageDoesNotUseUpTheGraceOfRejectedLogins(t *testing.T) {
+	for _, away := range []time.Duration{50 * time.Second, 80 * time.Second, 5 * time.Minute} {
+		for _, rejects := range []time.Duration{6 * time.Second, 40 * time.Second, time.Hour} {
+			t.Run(fmt.Sprint("away for ", away, ", rejects for ", rejects), func(t *testing.T) {
+				withLogins(t, func(t *testing.T, f *loginFixture) {
+					leader := 1 - f.Fake().CoordinatorFor(group)
+					input := 1 - leader // the partition on the other broker
+					require.NoError(t, f.Fake().MoveTopicPartition(outputTopic, 0, leader))
+					m := copyingServices["dead letters"](f)
+					f.produce(input, "a")
+					f.awaitCommit(input, 1)
+
+					back := f.Interrupt(leader, kafkatest.Outage{Dial: &net.OpError{Op: "dial", Net: "tcp", Err: syscall.ECONNREFUSED}})
+					f.produce(input, "b")
+					time.Sleep(away)
+					f.rejections[leader].Store(always)
+					back()
+					if began := time.Now(); rejects == time.Hour {
+						require.ErrorContains(t, m.wait(), kerr.SaslAuthenticationFailed.Message)
+						require.WithinRange(t, time.Now(), began.Add(time.Minute), began.Add(2*time.Minute))
+						return
+					}
+					time.Sleep(rejects)
+					f.rejections[leader].Store(0)
+					f.awaitCommit(input, 2)
+					require.NoError(t, m.stop(), &m.log)
+				})
+			})
+		}
 	}
 }
 
