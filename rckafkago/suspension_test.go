@@ -30,6 +30,7 @@ func (f *fixture) suspend(r *rckafkago.Reader, end func()) {
 }
 
 func TestASuspensionIsNoTimeSpentRetrying(t *testing.T) {
+	kafkatest.NeedsSynctests(t)
 	t.Parallel()
 	for outage, begin := range map[string]func(*fixture) (end func()){
 		"silence": func(f *fixture) func() { return f.Silence(0) },
