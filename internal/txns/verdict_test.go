@@ -84,12 +84,13 @@ func TestProofWaitsForAnOngoingTransaction(t *testing.T) {
 		}
 		f.conclude()
 		got := []string{string(f.Verdict)}
-		for name, set := range map[string]bool{"unfenced": f.Unfenced(), "active": f.ProducerActive(), "committed": strings.Contains(f.Reason, "tears")} {
+		for name, set := range map[string]bool{"unfenced": f.Unfenced(), "active": f.ProducerActive(), "committed": strings.Contains(f.Reason, "last transaction committed")} {
 			if set {
 				got = append(got, name)
 			}
 		}
 		require.ElementsMatch(t, strings.Fields(want), got, rounds)
+		require.Equal(t, f.Verdict == Hanging, strings.Contains(f.Reason, "an abort tears it"), rounds)
 	}
 }
 
@@ -102,7 +103,7 @@ func TestLowerEpochIsAnotherProducer(t *testing.T) {
 	require.Equal(t, Hanging, f.Verdict)
 	require.Empty(t, f.TransactionalID)
 	require.False(t, f.Unfenced())
-	require.NotContains(t, f.Reason, "committed")
+	require.NotContains(t, f.Reason, "last transaction committed")
 }
 
 func TestNextStepOfARunningTransactionIsToWait(t *testing.T) {

@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"example.com/readcommitted/cmd/rcc/internal/cli"
+	"example.com/readcommitted/internal/broker"
 	"example.com/readcommitted/internal/txns"
 )
 
@@ -101,6 +102,9 @@ func (s *session) terminate(ctx context.Context, id string, yes bool) error {
 	after, err := s.inspector.Terminate(ctx, t)
 	r.State = after.State
 	switch {
+	case err != nil && after.Ongoing() && r.TimeoutMillis >= 0 && r.AgeMillis > r.TimeoutMillis && !broker.IsAuthorization(err):
+		err = &cli.HintError{Err: err, Hint: "the transaction has outlasted its timeout too: try a restart of its coordinator, " +
+			"which rcc txn blocked names; if transaction.version was lowered, first raise it again"}
 	case err != nil:
 	case after.State == "CompleteAbort":
 		r.add("the transaction is aborted")
