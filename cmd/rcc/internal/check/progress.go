@@ -1,12 +1,16 @@
 package check
 
 import (
+	"context"
+	"errors"
 	"fmt"
 	"io"
 	"strings"
 	"sync"
 	"time"
 	"unicode/utf8"
+
+	"github.com/twmb/franz-go/pkg/kadm"
 
 	"example.com/readcommitted/cmd/rcc/internal/checkreport"
 	"example.com/readcommitted/cmd/rcc/internal/cli"
@@ -52,6 +56,8 @@ const (
 	redrawInterval = 200 * time.Millisecond
 	// logInterval is the time between status lines when stderr is not a terminal.
 	logInterval = time.Minute
+	// coordinatorStartTime lets a new cluster create its internal topics.
+	coordinatorStartTime = 10 * time.Second
 )
 
 func newRunProgress(a *cli.App, outline *conformance.Examination, terms conformance.Terms) *runProgress {
@@ -140,6 +146,24 @@ func (p *runProgress) start() {
 			}
 		}
 	}()
+}
+
+// explainWait reports a missing coordinator, for which a run waits a minute before its first scenario.
+func (p *runProgress) explainWait(ctx context.Context, config conformance.Config) {
+	if !cli.Sleep(ctx, coordinatorStartTime) {
+		return
+	}
+	admin, err := kadm.NewOptClient(config.Options...)
+	if err != nil {
+		return
+	}
+	defer admin.Close()
+	key := config.Prefix() + "first"
+	err = errors.Join(admin.FindTxnCoordinators(ctx, key).Error(), admin.FindGroupCoordinators(ctx, key).Error())
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.erase()
+	p.app.WarnNoCoordinator(err)
 }
 
 // close stops the updates and erases the progress bars.

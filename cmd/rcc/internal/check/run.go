@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -234,11 +235,19 @@ func runScenarios(ctx context.Context, a *cli.App, f *runFlags, config conforman
 	}
 	begin := time.Now()
 	progress := newRunProgress(a, outline, f.terms)
-	config.Observe = progress.observe
+	waiting, endWait := context.WithCancel(ctx)
+	config.Observe = func(e conformance.Event) {
+		endWait()
+		progress.observe(e)
+	}
+	var explanation sync.WaitGroup
+	explanation.Go(func() { progress.explainWait(waiting, config) })
 	progress.start()
 	stop := context.AfterFunc(ctx, progress.interrupted)
 	report, err := conformance.Run(ctx, config)
 	stop()
+	endWait()
+	explanation.Wait()
 	progress.close()
 	if err != nil {
 		return clusterError(ctx, a, seeds, err)

@@ -141,12 +141,15 @@ func (r *Report) selection() string {
 }
 
 // timeoutHint suggests a larger --slow if the cluster was too slow or unavailable for
-// a scenario, unless that scenario is known to fail.
+// a scenario, unless that scenario is known to fail. No timeout helps without a coordinator.
 func (r *Report) timeoutHint() string {
 	var ids []string
 	for i := range r.Results {
 		result := &r.Results[i]
 		if _, known := r.KnownReason[result.ID]; !known && (result.TimedOut || result.Unanswered()) {
+			if strings.Contains(result.Reason, "has no coordinator") { // a phrase of the report format
+				return " (" + cli.NoCoordinatorHint + ")"
+			}
 			ids = append(ids, result.ID)
 		}
 	}

@@ -46,12 +46,30 @@ func NotKafkaError(seeds []string, err error) error {
 
 // advice returns a troubleshooting hint for err, or "" if there is none.
 func (a *App) advice(err error) string {
-	for _, advise := range []func(error) string{a.aclAdvice, a.saslAdvice, a.tlsAdvice, a.advertisedAdvice, a.networkAdvice} {
+	for _, advise := range []func(error) string{a.aclAdvice, a.saslAdvice, a.tlsAdvice, coordinatorAdvice, a.advertisedAdvice, a.networkAdvice} {
 		if text := advise(err); text != "" {
 			return text
 		}
 	}
 	return ""
+}
+
+// NoCoordinatorHint explains COORDINATOR_NOT_AVAILABLE. Kafka sends nothing else while it cannot create a coordinator's topic.
+const NoCoordinatorHint = "there is no coordinator: a likely cause is a cluster with fewer brokers than offsets.topic.replication.factor " +
+	"or transaction.state.log.replication.factor, which are 3 by default"
+
+func coordinatorAdvice(err error) string {
+	if errors.Is(err, kerr.CoordinatorNotAvailable) {
+		return NoCoordinatorHint
+	}
+	return ""
+}
+
+// WarnNoCoordinator prints [NoCoordinatorHint] once, if it explains err. It is for errors that do not reach [App.Exit].
+func (a *App) WarnNoCoordinator(err error) {
+	if hint := coordinatorAdvice(err); hint != "" && !a.noCoordinator.Swap(true) {
+		a.printHint(hint)
+	}
 }
 
 // principal describes the identity that the client authenticates as.

@@ -35,6 +35,7 @@ type App struct {
 	quota          quotaWatcher
 	timeouts       timeoutWatcher
 	advertised     advertisedWatcher
+	noCoordinator  atomic.Bool                       // its hint was printed
 	maxVersions    atomic.Pointer[kversion.Versions] // nil unless the broker needs a limit; see [App.negotiate]
 
 	Brokers       []string

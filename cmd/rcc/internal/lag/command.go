@@ -284,6 +284,9 @@ func noteTimeout(ctx context.Context, a *cli.App) (stop func()) {
 // writeReport prints r in one write. The header and footer apply only to text.
 func writeReport(a *cli.App, r report, header, footer string) error {
 	r.NextCommands = r.nextCommands(a.ConnectionFlags())
+	for _, row := range r.Rows {
+		defer a.WarnNoCoordinator(row.err) // after the report, which may clear the screen
+	}
 	return a.WriteOutput(func(w io.Writer) error {
 		if a.WantJSON() {
 			return cli.WriteJSON(w, r)
