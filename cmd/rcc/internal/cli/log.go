@@ -64,11 +64,22 @@ type LogProblems struct {
 	Undecided      bool // an outcome or a format is unknown
 	// Doubts are those of all problems. Harmless ones do not affect the command's result.
 	Doubts, Harmless segment.Doubt
+	MissingMarkers   int64 // not among the Notes
 }
+
+// MaxMissingMarkers is higher than the limit for other problems, because an operator must find each transaction's outcome.
+const MaxMissingMarkers = 1000
 
 // Report prints the first problems of each severity, and counts the rest.
 func (ps *LogProblems) Report(p segment.Problem) {
 	ps.Doubts |= p.Doubt
+	if p.Kind == segment.KindMissingMarker && !p.Corrupt {
+		ps.MissingMarkers++
+		if ps.MissingMarkers <= MaxMissingMarkers {
+			ps.App.Warnf("warning: %s", p)
+		}
+		return
+	}
 	count, label := &ps.Notes, "warning"
 	if p.Corrupt {
 		count = &ps.Corrupt
@@ -87,6 +98,9 @@ func (ps *LogProblems) Report(p segment.Problem) {
 
 // Err sets the exit code if a file is corrupt or the result is undecided.
 func (ps *LogProblems) Err() error {
+	if n := ps.MissingMarkers - MaxMissingMarkers; n > 0 {
+		ps.App.Warnf("warning: %s left out; rcc segment verify lists them all", Plural(n, "more missing marker"))
+	}
 	doubts := ps.Doubts &^ ps.Harmless
 	if doubts&segment.UnknownStart != 0 {
 		ps.App.Warnf("the log start offset is unknown; pass --log-start-offset")

@@ -55,9 +55,10 @@ func (l *live) run(ctx context.Context, spec scanSpec) (segment.Summary, error) 
 // liveScan classifies the batches that a cursor reads.
 type liveScan struct {
 	leader.Cursor
-	source   *live
-	holes    *holeCheck
-	unmarked []*segment.Transaction // at most maxUnmarked, each with a MarkerProblem
+	source        *live
+	holes         *holeCheck
+	unmarked      []*segment.Transaction // the latest that have a MarkerProblem
+	unmarkedTotal int64
 }
 
 func (l *live) newScan(spec scanSpec, bar *progress) *liveScan {

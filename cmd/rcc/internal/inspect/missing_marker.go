@@ -12,10 +12,6 @@ import (
 	"example.com/readcommitted/segment"
 )
 
-// maxUnmarked limits the missing markers of a partition that are confirmed and reported.
-// The records of the others are unknown too.
-const maxUnmarked = 10
-
 var errCompacted = &cli.UndecidedError{Err: errors.New("a marker was removed after its records had been read")}
 
 // watchMarkers returns v with an observer of the transactions whose marker seems to be
@@ -25,7 +21,8 @@ func (s *liveScan) watchMarkers(v segment.Visitor) segment.Visitor {
 	v.Transaction = func(t *segment.Transaction) error {
 		if t.MarkerProblem != nil {
 			s.unmarked = append(s.unmarked, t)
-			s.unmarked = s.unmarked[max(0, len(s.unmarked)-maxUnmarked):]
+			s.unmarked = s.unmarked[max(0, len(s.unmarked)-cli.MaxMissingMarkers):]
+			s.unmarkedTotal++
 		}
 		if next == nil {
 			return nil
@@ -49,6 +46,7 @@ func (s *liveScan) confirmUnmarked(ctx context.Context) error {
 		p.Position = -1
 		s.source.problems.Report(p)
 	}
+	s.source.problems.MissingMarkers += s.unmarkedTotal - int64(len(s.unmarked)) // their records are unknown too
 	return nil
 }
 

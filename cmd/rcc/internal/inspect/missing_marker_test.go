@@ -1,10 +1,12 @@
 package inspect
 
 import (
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 
+	"example.com/readcommitted/cmd/rcc/internal/cli"
 	bt "example.com/readcommitted/internal/testkit/batchtest"
 	"example.com/readcommitted/internal/testkit/kafkatest"
 )
@@ -60,6 +62,27 @@ func TestUnwrittenMarkerNeedsNoRebuild(t *testing.T) {
 	out, errs := rcc(t, 3, "segment", "verify", "orders-0")
 	require.Contains(t, out, "producer 7 wrote offsets 0 to 0")
 	require.NotContains(t, out+errs, "rebuild")
+}
+
+func TestCountNamesEachMissingMarkerUpToALimit(t *testing.T) {
+	for _, markers := range []int{15, 25, cli.MaxMissingMarkers, cli.MaxMissingMarkers + 2} {
+		var log bt.Log
+		for i := range markers + 1 {
+			log = append(log, bt.Data(int64(i), int64(i)).Txn(7).Epoch(int16(i)))
+		}
+		log = append(log, bt.Commit(int64(markers+1), 7).Epoch(int16(markers+1)))
+		c := kafkatest.Fake(t, kafkatest.Config{})
+		topic := c.Topic(t, kafkatest.TopicConfig{})
+		c.Produce(t, topic, 0, kafkatest.Values(make([]string, len(log))...))
+		respond(c, batches(log...))
+		writeLog(t, map[int]bt.Log{0: log})
+		for _, source := range [][]string{{topic, "-b" + c.Addrs()[0]}, {"orders-0"}} {
+			_, errs := rcc(t, 4, append([]string{"count"}, source...)...)
+			require.Equal(t, min(markers, cli.MaxMissingMarkers), strings.Count(errs, "a marker is missing"), source)
+			require.Equal(t, markers > cli.MaxMissingMarkers, strings.Contains(errs, "left out"), source)
+			require.Equal(t, markers > cli.MaxMissingMarkers, strings.Contains(errs, "warning: 2 more missing markers left out"), source)
+		}
+	}
 }
 
 func TestCleanerOvertakesTheRead(t *testing.T) {
