@@ -50,7 +50,7 @@ const (
 // A legacy message has no producer and is neither transactional nor a control
 // batch. For the zero Batch, Bytes returns nil and the offsets are -1.
 type Batch struct {
-	data []byte // validated by nextBatch; has no spare capacity
+	data []byte // validated by nextBatch, unless it is from Restore; has no spare capacity
 }
 
 // Next returns the first batch in b and the remaining bytes. It verifies that

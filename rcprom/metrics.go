@@ -22,7 +22,7 @@ var (
 	bytesDelivered   = counter("bytes_delivered_total", "Size on the wire of the batches returned by polls.", "topic")
 	recordsAborted   = counter("records_aborted_total", "Records of aborted transactions that were fetched and dropped.", "topic")
 	markers          = counter("txn_markers_total", "Transaction markers fetched at read_committed.", "topic", "result")
-	anomalies        = counter("anomalies_total", "Inconsistencies between a Fetch response's aborted transactions and the log's markers.", "rule")
+	anomalies        = counter("anomalies_total", "Inconsistencies between a Fetch response's aborted transactions and the log's markers, and signs of a missing marker.", "rule")
 	lossEvents       = counter("loss_events_total", "Events that may have lost records, such as retention of unread offsets.", "cause")
 
 	// Its label avoids the name cluster_id, which a program may have in ConstLabels.

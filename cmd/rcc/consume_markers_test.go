@@ -34,6 +34,7 @@ func TestConsumeWithAWrongList(t *testing.T) {
 		leaked    = `^rcc: wrong output: orders/0: printed aborted records of producer 7 within offsets 1 to 3; .* offset 4\n.*--require-markers\n$`
 		skipped   = `skipped committed records of producer 8 within offsets 1 to 3`
 		undecided = `offset 2: .*producer 7: .*seek to offset 3 .*\n.*--from OFFSET`
+		unwritten = `offset 2: .*producer 7: [^;]* no gap in between; see docs/kafka-faults.md#a-marker-that-is-never-written\n$`
 		unmarked  = `^rcc: output may be wrong: orders/0 at offset 2, producer 7: the marker at offset 4 .*\n.*--require-markers.*\n$`
 	)
 	for _, test := range []struct {
@@ -65,7 +66,7 @@ func TestConsumeWithAWrongList(t *testing.T) {
 		{lostMarker[1:], "--require-markers -e stable --last 2", "", cli.ExitUndecided, undecided},
 		{lostMarker, "--require-markers -e 2", "0 ", cli.ExitOK, "^$"},
 		{lostMarker, "--require-markers -e stable -o 3", "5 ", cli.ExitOK, "^$"},
-		{twoEpochs, "--require-markers -e stable", "0 1 ", cli.ExitUndecided, undecided},
+		{twoEpochs, "--require-markers -e stable", "0 1 ", cli.ExitUndecided, unwritten},
 		{twoEpochs, "--require-markers -e stable -o 3", "3 ", cli.ExitOK, "^$"},
 		{nil, "--require-markers --isolation-level read_uncommitted", "", cli.ExitUsage, "mutually exclusive"},
 		{nil, "--require-markers -X isolation.level=read_uncommitted", "", cli.ExitUsage, "mutually exclusive"},

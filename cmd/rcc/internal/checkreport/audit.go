@@ -158,6 +158,8 @@ func auditDetails(partitions []audit.Result, width int) string {
 			subject := fmt.Sprint("broker ", f.Broker)
 			if len(f.SuspectBrokers()) > 0 {
 				subject = fmt.Sprintf("brokers %v differ", f.SuspectBrokers())
+			} else if isUnwritten(f) {
+				subject = "all replicas"
 			}
 			b.Line(fmt.Sprintf("FAIL %s@%d  %s  %s", partitionName(p.Window), f.Offset, subject, f.Rule))
 			b.Field("consequence", f.Consequence, 0)
@@ -205,6 +207,10 @@ func (r *Audit) writeMarkdown(w io.Writer) error {
 	if table := r.suspectTable(); table != "" {
 		m.WriteString("\n## Replicas that differ\n")
 		m.code(table)
+	}
+	if list := r.unwrittenList(); list != "" {
+		m.WriteString("\n## Unwritten markers\n")
+		m.code(list)
 	}
 	_, err := io.WriteString(w, m.String())
 	return err

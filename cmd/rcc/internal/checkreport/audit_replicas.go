@@ -75,7 +75,7 @@ func (r faultyReplica) nextCommand() string {
 // replicaTable formats a row for each faulty replica, or returns "".
 func (r *Audit) replicaTable() string {
 	replicas := r.faultyReplicas(func(f audit.Finding) []int32 {
-		if len(f.SuspectBrokers()) > 0 {
+		if len(f.SuspectBrokers()) > 0 || isUnwritten(f) {
 			return nil
 		}
 		return []int32{f.Broker}
@@ -87,6 +87,22 @@ func (r *Audit) replicaTable() string {
 func (r *Audit) suspectTable() string {
 	replicas := r.faultyReplicas(audit.Finding.SuspectBrokers)
 	return formatReplicas("These replicas differ, and the audit cannot tell which side is right.\n", replicas)
+}
+
+func isUnwritten(f audit.Finding) bool { return f.KnownFault == audit.UnwrittenMarker }
+
+// unwrittenList names the partitions whose replicas all lack a marker, or returns "".
+func (r *Audit) unwrittenList() (list string) {
+	for i := range r.Partitions {
+		if p := &r.Partitions[i]; slices.ContainsFunc(p.Findings, isUnwritten) {
+			list += "  rcc count " + escape.Shell(partitionName(p.Window)) + "\n"
+		}
+	}
+	if list == "" {
+		return ""
+	}
+	return "\nA marker was never written, so no replica needs a repair for it. List the transactions, and follow\n" +
+		"\"Find the true outcome\" (docs/kafka-faults.md#find-the-true-outcome):\n" + list
 }
 
 func formatReplicas(heading string, replicas []faultyReplica) string {

@@ -47,6 +47,22 @@ func TestAuditCallsNoSuspectFaulty(t *testing.T) {
 	}
 }
 
+func TestAuditBlamesNoReplicaForAnUnwrittenMarker(t *testing.T) {
+	unwritten := audit.Finding{Broker: 1, Rule: "AU1", KnownFault: audit.UnwrittenMarker}
+	results := []audit.Result{{Window: audit.Window{Topic: "a"}, Findings: []audit.Finding{unwritten, unwritten}}}
+	r := NewAudit(nil, results, time.Now(), "", false)
+	var md strings.Builder
+	require.NoError(t, r.writeMarkdown(&md))
+	for _, text := range []string{r.Text(Style{}), md.String()} {
+		require.NotRegexp(t, `(?i)faulty replica|broker 1`, text)
+		require.Regexp(t, `kafka-faults.md#find-the-true-outcome\):\n +rcc count a/0\n(\n|$)`, text)
+	}
+
+	results[0].Findings[1] = audit.Finding{Broker: 1, Rule: "U3", KnownFault: audit.OmittedTransactions}
+	text := NewAudit(nil, results, time.Now(), "", false).Text(Style{})
+	require.Regexp(t, `(?s)1 faulty replica.* omitted-transactions  rcc segment verify .*rcc count a/0`, text)
+}
+
 func TestAuditTextOfManyTopicsIsShort(t *testing.T) {
 	results := make([]audit.Result, 300)
 	for i := range results {

@@ -22,7 +22,7 @@ const (
 // Text formats the report: the partitions, examples of the details, the faulty replicas and the summary.
 func (r *Audit) Text(style Style) string {
 	examples, omitted := r.examples()
-	text := r.partitionTable() + r.skippedTopics(style.Width, maxNameLines) + auditDetails(examples, style.Width) + omitted + r.replicaTable() + r.suspectTable()
+	text := r.partitionTable() + r.skippedTopics(style.Width, maxNameLines) + auditDetails(examples, style.Width) + omitted + r.replicaTable() + r.suspectTable() + r.unwrittenList()
 	return strings.TrimPrefix(text+"\n"+r.Summary+"\n", "\n")
 }
 
