@@ -87,13 +87,10 @@ func TestRenameChangesThePathAndTheManual(t *testing.T) {
 	left, _ := shell{}.command(t, c.dir, "git", "grep", "-F", "-e", library+"/", "-e", library+" ", "-e", library+`"`).CombinedOutput()
 	require.Empty(t, string(left))
 
-	readme := c.read("README.md")
-	require.Contains(t, readme, "\ngo install "+newPath+"/cmd/rcc@latest ")
-	require.Contains(t, readme, "\ngo get "+newPath+"\n")
-	for guide, module := range map[string]string{"metrics": "rcprom", "postgres": "rcpostgres", "switching": "rckafkago"} {
-		require.Contains(t, c.read("docs/"+guide+".md"), "go get "+newPath+"/"+module+"\n")
-	}
-	left, _ = shell{}.command(t, c.dir, "git", "grep", "-E", `[ `+"`"+`]-replace|/path/to/clone|<!-- \w+ renamed`, "--", "*.md").CombinedOutput()
+	readme := c.read("README.md") // without a tag, only a clone works
+	require.Contains(t, readme, "\ngo install ./cmd/rcc ")
+	require.Contains(t, readme, "\ngo mod edit -replace "+newPath+"=/path/to/clone\n")
+	left, _ = shell{}.command(t, c.dir, "git", "grep", "-E", `@latest|go get `+newPath+`|<!-- \w+ renamed`, "--", "README.md", "docs/*.md").CombinedOutput()
 	require.Empty(t, string(left))
 
 	renamed := c.state()
@@ -152,7 +149,7 @@ func TestReleaseTagsOnlyACheckedCommit(t *testing.T) {
 		for _, file := range []string{"go.work", "cmd/rcc/go.mod", "rckafkago/go.mod", "rcpostgres/go.mod", "rcprom/go.mod", "examples/go.mod"} {
 			require.Contains(t, c.read(file), newPath+" "+version, file)
 		}
-		require.NotContains(t, c.read("README.md"), "<!--")
+		c.requireManualNeedsNoClone()
 		c.run(".ci/release", "--check", version)
 
 		c.requireRefusal("already exists", ".ci/release", version)
@@ -160,6 +157,18 @@ func TestReleaseTagsOnlyACheckedCommit(t *testing.T) {
 		c.requireRefusal("## Unreleased", ".ci/release", "v1.10.0")
 		c.commit("CHANGELOG.md", openChangelog+c.read("CHANGELOG.md"))
 	}
+}
+
+func (c clone) requireManualNeedsNoClone() {
+	readme := c.read("README.md")
+	require.NotContains(c.t, readme, "<!--")
+	require.Contains(c.t, readme, "\ngo install "+newPath+"/cmd/rcc@latest ")
+	require.Contains(c.t, readme, "\ngo get "+newPath+"\n")
+	for guide, module := range map[string]string{"metrics": "rcprom", "postgres": "rcpostgres", "switching": "rckafkago"} {
+		require.Contains(c.t, c.read("docs/"+guide+".md"), "go get "+newPath+"/"+module+"\n")
+	}
+	left, _ := shell{}.command(c.t, c.dir, "git", "grep", "-E", "[ `]-replace|/path/to/clone|<!-- \\w+ released", "--", "*.md").CombinedOutput()
+	require.Empty(c.t, string(left))
 }
 
 func TestReleaseNeedsThePathOfItsOrigin(t *testing.T) {
