@@ -1,0 +1,109 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"regexp"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"example.com/readcommitted/cmd/rcc/internal/cli"
+	"example.com/readcommitted/internal/testkit/kafkatest"
+)
+
+// offsetsTxn is a group with the input a, b and c, and a producer that commits its offsets.
+type offsetsTxn struct {
+	*unwritten
+	producer *kafkatest.Producer
+	out      string // the topic
+}
+
+func newOffsetsTxn(t *testing.T, c *kafkatest.Cluster) *offsetsTxn {
+	o := &offsetsTxn{
+		unwritten: newUnwritten(t, c, &kafkatest.LeaderlessTxn{Topic: c.Topic(t, kafkatest.TopicConfig{Partitions: 2, Replication: 3})}),
+		out:       c.Topic(t, kafkatest.TopicConfig{Replication: 3}),
+	}
+	o.producer = c.Producer(t, kafkatest.ProducerConfig{TransactionalID: o.group, Timeout: 10 * kafkatest.Timeout})
+	c.Produce(t, o.topic, 0, kafkatest.Values("a", "b", "c"))
+	return o
+}
+
+// begin writes an output, and adds an offset to the transaction.
+func (o *offsetsTxn) begin(partition int32, offset int64) {
+	o.producer.Produce(o.t, o.out, 0, kafkatest.Values("output"))
+	req := kmsg.NewPtrTxnOffsetCommitRequest()
+	req.TransactionalID = o.group
+	req.Group = o.group
+	req.ProducerID = o.producer.ID()
+	req.ProducerEpoch = o.producer.Epoch()
+	req.Topics = []kmsg.TxnOffsetCommitRequestTopic{{
+		Topic: o.topic, TopicID: o.cluster.TopicID(o.t, o.topic),
+		Partitions: []kmsg.TxnOffsetCommitRequestTopicPartition{{Partition: partition, Offset: offset, LeaderEpoch: -1}},
+	}}
+	client := o.cluster.Client(o.t)
+	kafkatest.Wait(o.t, "TxnOffsetCommit", func(ctx context.Context) (string, bool) {
+		resp, err := req.RequestWith(ctx, client)
+		if err == nil {
+			err = kerr.ErrorForCode(resp.Topics[0].Partitions[0].ErrorCode)
+		}
+		return fmt.Sprint(err), err == nil
+	})
+}
+
+// end returns once the coordinator has dealt with the markers.
+func (o *offsetsTxn) end(commit bool) {
+	require.NoError(o.t, o.producer.TryEnd(o.t.Context(), commit))
+	kafkatest.Wait(o.t, "the end of the transaction", func(ctx context.Context) (string, bool) {
+		described, err := o.cluster.Admin().DescribeTransactions(ctx, o.group)
+		state := described[o.group].State
+		return fmt.Sprint(state, err), state == "CompleteCommit" || state == "CompleteAbort"
+	})
+}
+
+func (o *offsetsTxn) moveGroup(offset string) {
+	runbook := &incident{operator: newOperator(o.t, o.cluster, runbookPath), topic: o.topic, group: o.group}
+	require.Zero(o.t, runbook.follow("--to-earliest", "--to-earliest", "--to-offset "+offset))
+}
+
+// An operator follows kafka-faults.md after two transactions have ended while __consumer_offsets had no leader.
+func TestRealUnwrittenMarkerOfOffsets(t *testing.T) {
+	c := kafkatest.Real(t, kafkatest.Config{Nodes: 3, Private: true, Control: true, Settings: map[string]string{
+		"offsets.topic.replication.factor": "1", "offsets.topic.num.partitions": "1",
+	}})
+	if !c.SkipsMarkers() {
+		t.Skip("this version writes the markers")
+	}
+	committed, aborted := newOffsetsTxn(t, c), newOffsetsTxn(t, c)
+	for _, o := range []*offsetsTxn{committed, aborted} {
+		for _, commit := range []bool{false, false, true} {
+			o.begin(0, 1)
+			o.end(commit)
+		}
+	}
+	require.Regexp(t, `__consumer_offsets/0 +pass +0 +12 +6 +2 +4 `, committed.rcc(cli.ExitOK, "check audit __consumer_offsets"))
+
+	committed.begin(0, 2)
+	aborted.begin(0, 2)
+	replica := c.Local().Node(int(c.Partition(t, "__consumer_offsets", 0).Leader) - 1)
+	require.NoError(t, replica.Stop(t.Context()))
+	committed.end(true)
+	aborted.end(false)
+	require.NoError(t, replica.Start(t.Context()))
+	c.WaitLeader(t, "__consumer_offsets", 0, replica.ID())
+	aborted.begin(1, 0)
+	aborted.end(true)
+
+	blocked := regexp.MustCompile(`__consumer_offsets/0@(\d+)`).FindStringSubmatch(committed.rcc(cli.ExitFindings, "txn blocked __consumer_offsets"))
+	require.NotNil(t, blocked)
+	require.Zero(t, committed.follow("OffsetsMessageFormatter", "first=7", "first="+blocked[1]))
+	require.Equal(t, fmt.Sprintf("[%q,0,2]\n", committed.topic), committed.output)
+	committed.rcc(cli.ExitOK, "txn abort --yes "+blocked[0])
+	committed.moveGroup("2")
+	require.Equal(t, "c\n", committed.rcc(cli.ExitOK, "consume TOPIC -q -e stable -f %v -g "+committed.group))
+
+	require.Equal(t, "c\n", aborted.rcc(cli.ExitOK, "consume TOPIC -q -e stable -f %v -g "+aborted.group), "b is skipped")
+	require.Contains(t, aborted.rcc(cli.ExitFindings, "check audit __consumer_offsets"), "unwritten-marker")
+}
