@@ -17,6 +17,7 @@ import (
 // offsetsTxn is a group with the input a, b and c, and a producer that commits its offsets.
 type offsetsTxn struct {
 	*unwritten
+	id       string // transactional
 	producer *kafkatest.Producer
 	out      string // the topic
 }
@@ -24,9 +25,10 @@ type offsetsTxn struct {
 func newOffsetsTxn(t *testing.T, c *kafkatest.Cluster) *offsetsTxn {
 	o := &offsetsTxn{
 		unwritten: newUnwritten(t, c, &kafkatest.LeaderlessTxn{Topic: c.Topic(t, kafkatest.TopicConfig{Partitions: 2, Replication: 3})}),
+		id:        kafkatest.Name(t),
 		out:       c.Topic(t, kafkatest.TopicConfig{Replication: 3}),
 	}
-	o.producer = c.Producer(t, kafkatest.ProducerConfig{TransactionalID: o.group, Timeout: 10 * kafkatest.Timeout})
+	o.producer = c.Producer(t, kafkatest.ProducerConfig{TransactionalID: o.id, Timeout: 10 * kafkatest.Timeout})
 	c.Produce(t, o.topic, 0, kafkatest.Values("a", "b", "c"))
 	return o
 }
@@ -35,7 +37,7 @@ func newOffsetsTxn(t *testing.T, c *kafkatest.Cluster) *offsetsTxn {
 func (o *offsetsTxn) begin(partition int32, offset int64) {
 	o.producer.Produce(o.t, o.out, 0, kafkatest.Values("output"))
 	req := kmsg.NewPtrTxnOffsetCommitRequest()
-	req.TransactionalID = o.group
+	req.TransactionalID = o.id
 	req.Group = o.group
 	req.ProducerID = o.producer.ID()
 	req.ProducerEpoch = o.producer.Epoch()
@@ -57,8 +59,8 @@ func (o *offsetsTxn) begin(partition int32, offset int64) {
 func (o *offsetsTxn) end(commit bool) {
 	require.NoError(o.t, o.producer.TryEnd(o.t.Context(), commit))
 	kafkatest.Wait(o.t, "the end of the transaction", func(ctx context.Context) (string, bool) {
-		described, err := o.cluster.Admin().DescribeTransactions(ctx, o.group)
-		state := described[o.group].State
+		described, err := o.cluster.Admin().DescribeTransactions(ctx, o.id)
+		state := described[o.id].State
 		return fmt.Sprint(state, err), state == "CompleteCommit" || state == "CompleteAbort"
 	})
 }
@@ -95,10 +97,15 @@ func TestRealUnwrittenMarkerOfOffsets(t *testing.T) {
 	c.WaitLeader(t, "__consumer_offsets", 0, replica.ID())
 	aborted.begin(1, 0)
 	aborted.end(true)
+	otherMember := *committed // its aborted offset must not count as pending
+	otherMember.id = kafkatest.Name(t)
+	otherMember.producer = c.Producer(t, kafkatest.ProducerConfig{TransactionalID: otherMember.id})
+	otherMember.begin(1, 3)
+	otherMember.end(false)
 
 	blocked := regexp.MustCompile(`__consumer_offsets/0@(\d+)`).FindStringSubmatch(committed.rcc(cli.ExitFindings, "txn blocked __consumer_offsets"))
 	require.NotNil(t, blocked)
-	require.Zero(t, committed.follow("OffsetsMessageFormatter", "first=7", "first="+blocked[1]))
+	require.Zero(t, committed.follow("OffsetsMessageFormatter", "first=7 producer=7", fmt.Sprint("first=", blocked[1], " producer=", committed.producer.ID())))
 	require.Equal(t, fmt.Sprintf("[%q,0,2]\n", committed.topic), committed.output)
 	committed.rcc(cli.ExitOK, "txn abort --yes "+blocked[0])
 	committed.moveGroup("2")
