@@ -132,9 +132,10 @@ func TestRealSecondTimeoutInARowIsAnError(t *testing.T) {
 		between func(*rctest.ETL)
 		want    error
 	}{
-		"in a row":               {func(*rctest.ETL) {}, kerr.InvalidProducerEpoch},
-		"after an empty commit":  {func(e *rctest.ETL) { require.NoError(e.T, e.Begin()); e.RequireCommit() }, kerr.InvalidProducerEpoch},
-		"after committed output": {func(e *rctest.ETL) { e.Copy("a"); e.RequireCommit() }, nil},
+		"in a row":                   {func(*rctest.ETL) {}, kerr.InvalidProducerEpoch},
+		"after an empty commit":      {func(e *rctest.ETL) { require.NoError(e.T, e.Begin()); e.RequireCommit() }, kerr.InvalidProducerEpoch},
+		"after output without input": {func(e *rctest.ETL) { e.Copy(""); e.RequireCommit() }, kerr.InvalidProducerEpoch},
+		"after committed output":     {func(e *rctest.ETL) { e.Copy("a"); e.RequireCommit() }, nil},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
