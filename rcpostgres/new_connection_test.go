@@ -161,8 +161,9 @@ func pidOf(t *testing.T, conn *sql.Conn) (pid int) {
 	return pid
 }
 
-// fillPool leaves n idle connections in db, and returns the PIDs of their sessions.
-func fillPool(t *testing.T, db *sql.DB, n int) (pids []int) {
+// fillPool leaves three idle connections in db, and returns the PIDs of their sessions.
+func fillPool(t *testing.T, db *sql.DB) (pids []int) {
+	const n = 3
 	db.SetMaxIdleConns(n)
 	for range n {
 		conn, err := db.Conn(t.Context())
@@ -234,7 +235,7 @@ func TestNewConn(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			d := &sqlDatabase{db: openSQL(t, server)}
 			d.db.SetMaxOpenConns(test.limit)
-			pids := fillPool(t, d.db, 3)
+			pids := fillPool(t, d.db)
 			conn, old, err := d.newConn(t.Context())
 			require.NoError(t, err)
 			defer conn.Close()
@@ -302,10 +303,10 @@ func testFullPoolKeepsItsConnections(t *testing.T, server *servicetest.Postgres)
 	w := refusedWriter(t, server, poolConfig(t, servicetest.URL(server)+" user=sink"), service{settings: []string{withSQL}})
 	db := w.db.(*sqlDatabase).db
 	db.SetMaxOpenConns(3)
-	pids := fillPool(t, db, 3)
+	pids := fillPool(t, db)
 	server.Exec("ALTER ROLE sink CONNECTION LIMIT 0")
 	w.requireAllRejected(t)
-	require.ElementsMatch(t, pids, fillPool(t, db, 3))
+	require.ElementsMatch(t, pids, fillPool(t, db))
 }
 
 // preparedWriter has a full pool, whose connections have all prepared the statement. Apply runs it with the value of each record.
@@ -342,12 +343,12 @@ func testTrialRenewsAPreparedStatement(t *testing.T, server *servicetest.Postgre
 			server.Exec("DROP TABLE IF EXISTS widened; CREATE TABLE widened (v int)")
 			w := preparedWriter(t, server, mode, "\n\tINSERT INTO widened VALUES ($1);\n", func(offset int64) int64 { return (offset + 1) << 40 }, 0, 1, 2, 3, 4)
 			db := w.db.(*sqlDatabase).db
-			pids := fillPool(t, db, 3)
+			pids := fillPool(t, db)
 			server.Exec("ALTER TABLE widened ALTER v TYPE bigint")
 			require.NoError(t, w.attempt(t.Context()))
 			require.Equal(t, rcworker.Stats{Handled: 5}, w.Stats())
 			require.Equal(t, "5", server.Exec("SELECT count(*) FROM widened"))
-			require.ElementsMatch(t, pids, fillPool(t, db, 3))
+			require.ElementsMatch(t, pids, fillPool(t, db))
 		})
 	}
 }
