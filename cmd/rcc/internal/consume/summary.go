@@ -71,7 +71,7 @@ func (r *reader) formatPosition(p *partitionState, pos rcconsumer.Position) stri
 	text := fmt.Sprintf("next %s, last stable offset %s, high watermark %s",
 		next, formatOffset(pos.LastStableOffset), formatOffset(pos.HighWatermark))
 	if r.member != nil {
-		text += ", committed " + formatOffset(pos.Committed)
+		text += ", committed " + formatOffset(max(pos.Committed, p.committed))
 	}
 	return text
 }
