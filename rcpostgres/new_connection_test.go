@@ -17,6 +17,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/jackc/pgx/v5/pgproto3"
 	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/jackc/pgx/v5/stdlib"
 	"github.com/stretchr/testify/require"
@@ -275,6 +276,7 @@ func TestTrials(t *testing.T) {
 		"full pool":          testFullPoolKeepsItsConnections,
 		"hooks":              testTrialRunsTheHooks,
 		"migration":          testMigrationRetiresOldConnections,
+		"one round trip":     testPreparedStatementsAreListedInOneRoundTrip,
 		"parameter types":    testTrialKeepsParameterTypes,
 		"prepared statement": testTrialRenewsAPreparedStatement,
 		"silent host":        testOnlyOneTrialWaitsForASilentHost,
@@ -349,6 +351,28 @@ func testTrialRenewsAPreparedStatement(t *testing.T, server *servicetest.Postgre
 			require.Equal(t, rcworker.Stats{Handled: 5}, w.Stats())
 			require.Equal(t, "5", server.Exec("SELECT count(*) FROM widened"))
 			require.ElementsMatch(t, pids, fillPool(t, db))
+		})
+	}
+}
+
+// After a Sync outside a transaction, PgBouncer can lend the server connection to another client. A second
+// round trip could then run that client's unnamed statement.
+func testPreparedStatementsAreListedInOneRoundTrip(t *testing.T, server *servicetest.Postgres) {
+	for _, mode := range []string{"cache_statement", "cache_describe", "describe_exec"} {
+		t.Run(mode, func(t *testing.T) {
+			db := stdlib.OpenDB(*poolConfig(t, servicetest.URL(server)+" default_query_exec_mode="+mode).ConnConfig)
+			defer db.Close()
+			conn, err := db.Conn(t.Context())
+			require.NoError(t, err)
+			defer conn.Close()
+			var messages strings.Builder
+			require.NoError(t, conn.Raw(func(driverConn any) error {
+				driverConn.(*stdlib.Conn).Conn().PgConn().Frontend().Trace(&messages, pgproto3.TracerOptions{})
+				return nil
+			}))
+			forgetPrepared(t.Context(), conn)
+			require.Contains(t, messages.String(), "CommandComplete")
+			require.Equal(t, 1, strings.Count(messages.String(), "F\tSync"), messages.String())
 		})
 	}
 }
