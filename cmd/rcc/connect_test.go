@@ -162,7 +162,7 @@ func TestConnectionErrors(t *testing.T) {
 		{
 			"plaintext to a SASL listener", fakeBroker(t, sasl), nil,
 			`cannot reach a broker at ADDR: broker closed the connection immediately .*`,
-			`check the port and security.protocol: the listener may require TLS or SASL \(SSL, SASL_SSL or SASL_PLAINTEXT\)`,
+			`check the port and security.protocol: the listener may require TLS or SASL \(SSL, SASL_SSL or SASL_PLAINTEXT\), or belong to a KRaft controller`,
 		},
 		{
 			"unknown authority", fakeBroker(t, server(broker, 0, false)),
@@ -209,7 +209,7 @@ func TestConnectionErrors(t *testing.T) {
 		{
 			"plaintext to a TLS listener", fakeBroker(t, server(broker, 0, false)), nil,
 			`cannot reach a broker at ADDR: broker closed the connection immediately .*`,
-			`check the port and security.protocol: the listener may require TLS or SASL \(SSL, SASL_SSL or SASL_PLAINTEXT\)`,
+			`check the port and security.protocol: the listener may require TLS or SASL \(SSL, SASL_SSL or SASL_PLAINTEXT\), or belong to a KRaft controller`,
 		},
 		{
 			"SASL_PLAINTEXT to a TLS listener", fakeBroker(t, server(broker, 0, false)), scramLogin,
@@ -227,7 +227,7 @@ func TestConnectionErrors(t *testing.T) {
 				_, _ = c.Write([]byte{21, 3, 3, 0, 2, 2, 80})
 			}), nil,
 			`cannot reach a broker at ADDR: .*tls alert record.*`,
-			`check the port and security.protocol: the listener may require TLS or SASL \(SSL, SASL_SSL or SASL_PLAINTEXT\)`,
+			`check the port and security.protocol: the listener may require TLS or SASL \(SSL, SASL_SSL or SASL_PLAINTEXT\), or belong to a KRaft controller`,
 		},
 		{
 			"TLS to a plaintext listener", rawServer(t, func(c net.Conn) {

@@ -236,7 +236,7 @@ func (a *App) disconnectAdvice(err error) string {
 	case a.Config.SASL():
 		return prefix + "the listener may require TLS (SASL_SSL)"
 	}
-	return prefix + "the listener may require TLS or SASL (SSL, SASL_SSL or SASL_PLAINTEXT)"
+	return prefix + "the listener may require TLS or SASL (SSL, SASL_SSL or SASL_PLAINTEXT), or belong to a KRaft controller"
 }
 
 // IsSASLError reports whether a broker rejected SASL authentication, or the token
