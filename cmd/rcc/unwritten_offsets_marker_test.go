@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"regexp"
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -70,7 +71,28 @@ func (o *offsetsTxn) moveGroup(offset string) {
 	require.Zero(o.t, runbook.follow("--to-earliest", "--to-earliest", "--to-offset "+offset))
 }
 
-// An operator follows kafka-faults.md after two transactions have ended while __consumer_offsets had no leader.
+// endHanging follows the guide for the producer's hanging transaction, whose pending offset is 2, and returns its outcome.
+func (o *offsetsTxn) endHanging() (outcome string) {
+	entry := regexp.MustCompile(fmt.Sprintf(`producer %d, epoch (\d+).*\n +__consumer_offsets/0: first offset (\d+), LSO (\d+), (\d+) held back`, o.producer.ID()))
+	blocked := entry.FindStringSubmatch(o.rcc(cli.ExitFindings, "txn blocked __consumer_offsets"))
+	require.NotNil(o.t, blocked, o.output)
+	epoch, first, lso, heldBack := blocked[1], blocked[2], blocked[3], blocked[4]
+
+	require.Zero(o.t, o.follow("> history.txt"))
+	require.Zero(o.t, o.follow("unmarked.json", "orders/0 first=0 last=0 producer=7 epoch=0",
+		fmt.Sprintf("__consumer_offsets/0 first=%s last=$((%s + %s - 1)) producer=%d epoch=%s", first, lso, heldBack, o.producer.ID(), epoch)))
+	outcome = strings.TrimSpace(o.output)
+
+	require.Zero(o.t, o.follow("OffsetsMessageFormatter", "first=7 producer=7", fmt.Sprint("first=", first, " producer=", o.producer.ID())))
+	require.Equal(o.t, fmt.Sprintf("[%q,0,2]\n", o.topic), o.output)
+	o.rcc(cli.ExitOK, "txn abort --yes __consumer_offsets/0@"+first)
+	if outcome == "committed" {
+		o.moveGroup("2")
+	}
+	return outcome
+}
+
+// An operator follows kafka-faults.md after three transactions have ended while __consumer_offsets had no leader.
 func TestRealUnwrittenMarkerOfOffsets(t *testing.T) {
 	c := kafkatest.Real(t, kafkatest.Config{Nodes: 3, Private: true, Control: true, Settings: map[string]string{
 		"offsets.topic.replication.factor": "1", "offsets.topic.num.partitions": "1",
@@ -78,21 +100,23 @@ func TestRealUnwrittenMarkerOfOffsets(t *testing.T) {
 	if !c.SkipsMarkers() {
 		t.Skip("this version writes the markers")
 	}
-	committed, aborted := newOffsetsTxn(t, c), newOffsetsTxn(t, c)
-	for _, o := range []*offsetsTxn{committed, aborted} {
+	committed, aborted, quiet := newOffsetsTxn(t, c), newOffsetsTxn(t, c), newOffsetsTxn(t, c)
+	for _, o := range []*offsetsTxn{committed, aborted, quiet} {
 		for _, commit := range []bool{false, false, true} {
 			o.begin(0, 1)
 			o.end(commit)
 		}
 	}
-	require.Regexp(t, `__consumer_offsets/0 +pass +0 +12 +6 +2 +4 `, committed.rcc(cli.ExitOK, "check audit __consumer_offsets"))
+	require.Regexp(t, `__consumer_offsets/0 +pass +0 +18 +9 +3 +6 `, committed.rcc(cli.ExitOK, "check audit __consumer_offsets"))
 
 	committed.begin(0, 2)
 	aborted.begin(0, 2)
+	quiet.begin(0, 2)
 	replica := c.Local().Node(int(c.Partition(t, "__consumer_offsets", 0).Leader) - 1)
 	require.NoError(t, replica.Stop(t.Context()))
 	committed.end(true)
 	aborted.end(false)
+	quiet.end(false)
 	require.NoError(t, replica.Start(t.Context()))
 	c.WaitLeader(t, "__consumer_offsets", 0, replica.ID())
 	aborted.begin(1, 0)
@@ -103,13 +127,11 @@ func TestRealUnwrittenMarkerOfOffsets(t *testing.T) {
 	otherMember.begin(1, 3)
 	otherMember.end(false)
 
-	blocked := regexp.MustCompile(`__consumer_offsets/0@(\d+)`).FindStringSubmatch(committed.rcc(cli.ExitFindings, "txn blocked __consumer_offsets"))
-	require.NotNil(t, blocked)
-	require.Zero(t, committed.follow("OffsetsMessageFormatter", "first=7 producer=7", fmt.Sprint("first=", blocked[1], " producer=", committed.producer.ID())))
-	require.Equal(t, fmt.Sprintf("[%q,0,2]\n", committed.topic), committed.output)
-	committed.rcc(cli.ExitOK, "txn abort --yes "+blocked[0])
-	committed.moveGroup("2")
+	require.Equal(t, "committed", committed.endHanging())
 	require.Equal(t, "c\n", committed.rcc(cli.ExitOK, "consume TOPIC -q -e stable -f %v -g "+committed.group))
+
+	require.Equal(t, "aborted", quiet.endHanging())
+	require.Equal(t, "bc\n", quiet.rcc(cli.ExitOK, "consume TOPIC -q -e stable -f %v -g "+quiet.group), "b has no output yet")
 
 	require.Equal(t, "c\n", aborted.rcc(cli.ExitOK, "consume TOPIC -q -e stable -f %v -g "+aborted.group), "b is skipped")
 	require.Contains(t, aborted.rcc(cli.ExitFindings, "check audit __consumer_offsets"), "unwritten-marker")
