@@ -73,10 +73,8 @@ func New(pool *pgxpool.Config, cfg Config[pgx.Tx], opts ...kgo.Opt) (*Sink, erro
 
 // NewSQL is like [New] for a *sql.Tx, which GORM, sqlx and ent can wrap. The sink takes up to Concurrency + 1
 // connections from db, and briefly the idle ones and a new one for each failing record. It does not close db. It cannot
-// bound a connection attempt, so set connect_timeout in the URL. For a db from stdlib.OpenDBFromPool, use [New].
-//
-// Give the sink a pool of its own, without MaxOpenConns, or a migration can reject good records. See
-// docs/postgres.md#change-a-columns-type.
+// bound a connection attempt, so set connect_timeout in the URL. For a db from stdlib.OpenDBFromPool, use [New]. Give the sink
+// a pool of its own, without MaxOpenConns, or a migration can reject good records (docs/postgres.md#change-a-columns-type).
 func NewSQL(db *sql.DB, cfg Config[*sql.Tx], opts ...kgo.Opt) (*Sink, error) {
 	if db == nil {
 		return nil, errors.New("rcpostgres: the database is nil")

@@ -13,6 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"example.com/readcommitted/cmd/rcc/internal/cli"
+	"example.com/readcommitted/cmd/rcc/internal/clitest"
 	"example.com/readcommitted/internal/testkit/kafkatest"
 )
 
@@ -47,10 +48,12 @@ func fastHeartbeats() kafkatest.Config {
 	return kafkatest.Config{Fake: []kfake.Opt{kfake.BrokerConfigs(map[string]string{"group.consumer.heartbeat.interval.ms": "100"})}}
 }
 
-func (g *newGroup) start(flags string) *consumeRun {
+func (g *newGroup) args(flags string) []string {
 	args := []string{g.name, "-g", g.name, "-b", g.cluster.Addrs()[0], "-f", "%v ", "-X", g.protocol, "-X", "heartbeat.interval.ms=100"}
-	return startConsume(g.t, append(args, strings.Fields(flags)...)...)
+	return append(args, strings.Fields(flags)...)
 }
+
+func (g *newGroup) start(flags string) *consumeRun { return startConsume(g.t, g.args(flags)...) }
 
 // read returns the sorted output of a successful run.
 func (g *newGroup) read(flags string) []string {
@@ -72,12 +75,12 @@ func (g *newGroup) commits() []int64 {
 	return []int64{committedOffset(g.cluster.Fake(), g.name, g.name, 0), committedOffset(g.cluster.Fake(), g.name, g.name, 1)}
 }
 
-// failCommitsOf fails the requests that have an offset. A count of -1 means all of them.
-func (g *newGroup) failCommitsOf(offset int64, err *kerr.Error, count int) *kfake.FaultHandle {
+// failStartCommits fails the requests that have the offset 2. A count of -1 means all of them.
+func (g *newGroup) failStartCommits(err *kerr.Error, count int) *kfake.FaultHandle {
 	return g.cluster.Fake().Fault(kfake.Fault{
 		Keys: []kmsg.Key{kmsg.OffsetCommit}, Group: g.name, Err: err, Count: count,
 		When: func(req kmsg.Request) bool {
-			return slices.ContainsFunc(req.(*kmsg.OffsetCommitRequest).Topics[0].Partitions, func(p kmsg.OffsetCommitRequestTopicPartition) bool { return p.Offset == offset })
+			return slices.ContainsFunc(req.(*kmsg.OffsetCommitRequest).Topics[0].Partitions, func(p kmsg.OffsetCommitRequestTopicPartition) bool { return p.Offset == 2 })
 		},
 	})
 }
@@ -88,7 +91,7 @@ func (m *consumeRun) interrupt(t *testing.T) {
 	require.Equal(t, cli.ExitInterrupted, m.exitCode(t), &m.errs)
 }
 
-const startFailed = "offset commit failed, will retry: start offsets: "
+const startFailed = "the commit of the start offsets failed, will retry: "
 
 func TestGroupKeepsItsStart(t *testing.T) {
 	t.Parallel()
@@ -179,20 +182,48 @@ func TestFailedCommitOfTheStart(t *testing.T) {
 	c := kafkatest.Fake(t, fastHeartbeats())
 	for name, test := range map[string]func(*testing.T, *newGroup){
 		"is retried on exit": func(t *testing.T, g *newGroup) {
-			g.failCommitsOf(2, kerr.RebalanceInProgress, 2)
+			g.failStartCommits(kerr.RebalanceInProgress, 2)
 			m := g.start("--from end -e stable -q")
 			require.Equal(t, cli.ExitOK, m.exitCode(t), &m.errs)
 			require.Contains(t, m.errs.String(), startFailed)
 			require.Equal(t, []int64{2, 2}, g.commits())
 		},
 		"fails the read if it lasts": func(t *testing.T, g *newGroup) {
-			g.failCommitsOf(2, kerr.GroupAuthorizationFailed, -1)
+			g.failStartCommits(kerr.GroupAuthorizationFailed, -1)
 			m := g.start("--from end -e stable")
 			require.Equal(t, cli.ExitError, m.exitCode(t), &m.errs)
 			require.Regexp(t, "final offset commit failed: .*GROUP_AUTHORIZATION_FAILED", m.errs.String())
 		},
+		"fails the read if the partitions are lost": func(t *testing.T, g *newGroup) {
+			fault := g.failStartCommits(kerr.RebalanceInProgress, -1)
+			m := g.start("--from end -e stable")
+			require.NoError(t, fault.Wait(t.Context(), 2)) // the final commit has begun
+			g.cluster.Fake().Fault(kfake.Fault{
+				Keys: []kmsg.Key{kmsg.Heartbeat, kmsg.JoinGroup, kmsg.ConsumerGroupHeartbeat}, Group: g.name, Err: kerr.GroupAuthorizationFailed, Count: -1,
+			})
+			require.Equal(t, cli.ExitError, m.exitCode(t), &m.errs)
+			require.Contains(t, m.errs.String(), "was lost before its start was committed")
+		},
+		"is reported after an interrupt": func(t *testing.T, g *newGroup) {
+			fault := g.failStartCommits(kerr.CoordinatorLoadInProgress, -1) // kgo retries this
+			m := g.start("--from end")
+			require.NoError(t, fault.Wait(t.Context(), 1))
+			m.stop()
+			m.waitForStderr(t, startFailed)
+			fault.Remove()
+			require.Equal(t, cli.ExitInterrupted, m.exitCode(t), &m.errs)
+			require.Equal(t, []int64{2, 2}, g.commits())
+		},
+		"is retried after a closed pipe": func(t *testing.T, g *newGroup) {
+			g.produce("new")
+			g.failStartCommits(kerr.UnknownServerError, 1)
+			var errs safeBuffer
+			require.Equal(t, cli.ExitOK, run(t.Context(), append([]string{"consume"}, g.args("--from -1")...), nil, &clitest.ShortPipe{Capacity: len("new ")}, &errs), &errs)
+			require.Contains(t, errs.String(), startFailed)
+			require.Equal(t, []int64{2, 2}, g.commits())
+		},
 		"causes no rebalance": func(t *testing.T, g *newGroup) {
-			g.failCommitsOf(2, kerr.UnknownServerError, -1)
+			g.failStartCommits(kerr.UnknownServerError, -1)
 			m := g.start("--from end -n 2")
 			m.waitForStderr(t, startFailed)
 			g.produce("new")
@@ -201,12 +232,12 @@ func TestFailedCommitOfTheStart(t *testing.T) {
 			require.Contains(t, m.errs.String(), ", 0 rebalances\n")
 		},
 		"is retried before another member starts": func(t *testing.T, g *newGroup) {
-			g.failCommitsOf(2, kerr.UnknownServerError, 1)
+			g.failStartCommits(kerr.UnknownServerError, 1)
 			g.start("--from end").waitForStderr(t, startFailed)
 			g.start("--from start").waitForStderr(t, " from 2\n")
 		},
 		"lowers no commit of this member": func(t *testing.T, g *newGroup) {
-			g.failCommitsOf(2, kerr.UnknownServerError, 1)
+			g.failStartCommits(kerr.UnknownServerError, 1)
 			m := g.start("--from end -n 1")
 			m.waitForStderr(t, startFailed)
 			g.cluster.Produce(t, g.name, 0, kafkatest.Values("new"))
@@ -214,7 +245,7 @@ func TestFailedCommitOfTheStart(t *testing.T) {
 			require.Equal(t, []int64{3, 2}, g.commits())
 		},
 		"lowers no commit of another member": func(t *testing.T, g *newGroup) {
-			fault := g.failCommitsOf(2, kerr.RebalanceInProgress, -1)
+			fault := g.failStartCommits(kerr.RebalanceInProgress, -1)
 			m := g.start("--from end")
 			m.waitForStderr(t, startFailed)
 			other := g.start("--from 2 -X auto.commit.interval.ms=100")
