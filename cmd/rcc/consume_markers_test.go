@@ -89,8 +89,7 @@ func TestSignalAndClosedPipeKeepTheirCodesAfterALeak(t *testing.T) {
 	rcc.waitForRecords(t, 4)
 	appendToLog(unlistedAbort[2:]...)
 	rcc.waitForStderr(t, "wrong output")
-	rcc.stop()
-	require.Equal(t, cli.ExitInterrupted, rcc.exitCode(t))
+	rcc.interrupt(t)
 
 	var stderr safeBuffer
 	require.Equal(t, cli.ExitOK, run(t.Context(), args, nil, &clitest.ShortPipe{Capacity: len("0 1 2 3 ")}, &stderr))

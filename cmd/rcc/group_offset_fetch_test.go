@@ -95,8 +95,7 @@ func TestBoundedMemberWaitsForTheOffsetsOfANewPartition(t *testing.T) {
 	}
 
 	held := failOffsetFetch(cluster, kerr.UnstableOffsetCommit, -1, "orders")
-	other.stop()
-	require.Equal(t, cli.ExitInterrupted, other.exitCode(t))
+	other.interrupt(t)
 	kafkatest.Wait(t, "OffsetFetch", func(context.Context) (string, bool) { return m.errs.String(), held.Hits() > 0 })
 	cluster.Produce(t, "orders", first, kafkatest.Values("a"))
 	cluster.Produce(t, "orders", 1-first, kafkatest.Values("b"))

@@ -32,8 +32,7 @@ func TestSuggestedStrategyJoinsTheGroup(t *testing.T) {
 
 			member := startConsume(t, append(args, "-X", property)...)
 			member.waitForStderr(t, "rcc: assigned: "+topic)
-			member.stop()
-			require.Equal(t, cli.ExitInterrupted, member.exitCode(t))
+			member.interrupt(t)
 		}
 	})
 }

@@ -85,12 +85,6 @@ func (g *newGroup) failStartCommits(err *kerr.Error, count int) *kfake.FaultHand
 	})
 }
 
-func (m *consumeRun) interrupt(t *testing.T) {
-	t.Helper()
-	m.stop()
-	require.Equal(t, cli.ExitInterrupted, m.exitCode(t), &m.errs)
-}
-
 const startFailed = "the commit of the start offsets failed, will retry: "
 
 func TestGroupKeepsItsStart(t *testing.T) {

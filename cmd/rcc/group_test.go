@@ -238,6 +238,12 @@ func (m *consumeRun) exitCode(t *testing.T) int {
 	return <-m.code
 }
 
+func (m *consumeRun) interrupt(t *testing.T) {
+	t.Helper()
+	m.stop()
+	require.Equal(t, cli.ExitInterrupted, m.exitCode(t), &m.errs)
+}
+
 // The write fails in the first partition of a poll, before the records of the
 // others reach the printer.
 func TestOutputErrorCommitsNoUnprintedPartition(t *testing.T) {
@@ -290,8 +296,7 @@ func TestReassignmentWithoutCommitKeepsStartOffset(t *testing.T) {
 
 	m.waitForRecords(t, 1)
 	require.Equal(t, "meanwhile ", m.out.String())
-	m.stop()
-	require.Equal(t, cli.ExitInterrupted, m.exitCode(t), &m.errs)
+	m.interrupt(t)
 }
 
 func TestMemberAfterTopicRecreation(t *testing.T) {
@@ -311,8 +316,7 @@ func TestMemberAfterTopicRecreation(t *testing.T) {
 		m := start(t, "--from", "1")
 		m.waitForRecords(t, 5)
 		require.Equal(t, "old a b c d ", m.out.String())
-		m.stop()
-		require.Equal(t, cli.ExitInterrupted, m.exitCode(t), &m.errs)
+		m.interrupt(t)
 	})
 	t.Run("a bounded read fails", func(t *testing.T) {
 		m := start(t, "--from", "1", "--until", "3")

@@ -63,7 +63,6 @@ func TestScripts(t *testing.T) {
 			"groupfault":   groupFault,
 			"waitfor":      waitFor,
 			"partitiondir": writePartitionDir,
-			"joined":       joined,
 		},
 	})
 }
@@ -323,16 +322,4 @@ func groupFault(ts *testscript.TestScript, _ bool, args []string) {
 		f.Count = count
 	}
 	envOf(ts).cluster.Fault(f)
-}
-
-// joined GROUP waits until the group is in the Stable state.
-func joined(ts *testscript.TestScript, _ bool, args []string) {
-	deadline := time.Now().Add(20 * time.Second)
-	for time.Now().Before(deadline) {
-		if g := envOf(ts).cluster.GroupInfo(args[0]); g != nil && g.State == "Stable" {
-			return
-		}
-		time.Sleep(10 * time.Millisecond)
-	}
-	ts.Fatalf("group %s did not become stable", args[0])
 }

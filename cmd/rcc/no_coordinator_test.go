@@ -25,8 +25,7 @@ func TestCommandsNameAMissingCoordinator(t *testing.T) {
 		t.Parallel()
 		check := startCommand(t, "check", "run", "L-01", "--yes", "-b", c.Addrs()[0])
 		check.waitForStderr(t, cli.NoCoordinatorHint)
-		check.stop()
-		require.Equal(t, cli.ExitInterrupted, check.exitCode(t))
+		check.interrupt(t)
 	})
 }
 
