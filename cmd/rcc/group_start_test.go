@@ -191,7 +191,7 @@ func TestFailedCommitOfTheStart(t *testing.T) {
 		"fails the read if the partitions are lost": func(t *testing.T, g *newGroup) {
 			fault := g.failStartCommits(kerr.RebalanceInProgress, -1)
 			m := g.start("--from end -e stable")
-			require.NoError(t, fault.Wait(t.Context(), 2)) // the final commit has begun
+			kafkatest.Wait(t, "the final commit", func(context.Context) (string, bool) { return m.errs.String(), fault.Hits() >= 2 })
 			g.cluster.Fake().Fault(kfake.Fault{
 				Keys: []kmsg.Key{kmsg.Heartbeat, kmsg.JoinGroup, kmsg.ConsumerGroupHeartbeat}, Group: g.name, Err: kerr.GroupAuthorizationFailed, Count: -1,
 			})
@@ -201,7 +201,7 @@ func TestFailedCommitOfTheStart(t *testing.T) {
 		"is reported after an interrupt": func(t *testing.T, g *newGroup) {
 			fault := g.failStartCommits(kerr.CoordinatorLoadInProgress, -1) // kgo retries this
 			m := g.start("--from end")
-			require.NoError(t, fault.Wait(t.Context(), 1))
+			kafkatest.Wait(t, "the first commit", func(context.Context) (string, bool) { return m.errs.String(), fault.Hits() >= 1 })
 			m.stop()
 			m.waitForStderr(t, startFailed)
 			fault.Remove()
