@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -111,5 +112,41 @@ func TestNewRejects(t *testing.T) {
 	} {
 		_, err := New(pool, test.cfg, kgo.ConsumerGroup("g"), kgo.ConsumeTopics("t"), test.opt)
 		require.ErrorContains(t, err, want)
+	}
+}
+
+func TestNewRejectsAConfigAtWhichPgxWouldPanic(t *testing.T) {
+	const url = "postgres://sink@127.0.0.1/orders" // nothing connects to it
+	newSink := func(pool *pgxpool.Config) error {
+		_, err := New(pool, configOf[pgx.Tx](service{}), kgo.ConsumerGroup("g"), kgo.ConsumeTopics("t"))
+		return err
+	}
+	withConn := func(pool *pgxpool.Config, conn *pgx.ConnConfig) *pgxpool.Config {
+		pool.ConnConfig = conn
+		return pool
+	}
+	fromNew, err := pgxpool.New(t.Context(), url)
+	require.NoError(t, err)
+	defer fromNew.Close()
+	fromNew2, err := pgxpool.New2(t.Context(), url, pgxpool.Options{})
+	require.NoError(t, err)
+	defer fromNew2.Close()
+
+	for name, pool := range map[string]*pgxpool.Config{
+		"nil":                            nil,
+		"empty":                          {},
+		"literal":                        {ConnConfig: fromNew.Config().ConnConfig},
+		"New2":                           fromNew2.Config(),
+		"New2, with a parsed ConnConfig": withConn(fromNew2.Config(), fromNew.Config().ConnConfig),
+		"parsed, with New2's ConnConfig": withConn(fromNew.Config(), fromNew2.Config().ConnConfig),
+	} {
+		require.ErrorContains(t, newSink(pool), "must come from pgxpool.ParseConfig", name)
+	}
+	for name, pool := range map[string]*pgxpool.Config{
+		"New":                       fromNew.Config(),
+		"from the environment":      poolConfig(t, ""),
+		"another parsed ConnConfig": withConn(poolConfig(t, ""), fromNew.Config().ConnConfig),
+	} {
+		require.NoError(t, newSink(pool), name)
 	}
 }
