@@ -127,6 +127,7 @@ func TestRealNoResetStopsOnlyAtALoss(t *testing.T) {
 		b.abort()
 		b.requireExact()
 		m.Stop()
+		require.NotContains(t, m.Output(), "starts at its end")
 		for p, end := range b.kafka.WaitEndOffsets(t, b.topic, partitions) {
 			b.kafka.DeleteRecords(t, b.topic, p, end)
 		}
