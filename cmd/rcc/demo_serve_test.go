@@ -28,7 +28,7 @@ func startServing(t *testing.T, args ...string) (server *consumeRun, address str
 func TestServedDemoRunsItsSuggestedCommands(t *testing.T) {
 	t.Parallel()
 	server, _ := startServing(t)
-	want := map[string]string{"consume": `"account"`, "lag": `orders +2 `, "txn": ``, "explain": `aborted`, "exporter": `lag_records{group="billing"`}
+	want := map[string]string{"consume": `"account"`, "lag": `orders +2 `, "txn": ``, "explain": `aborted`, "exporter": `lag_records{group="my-export"`}
 	lines := regexp.MustCompile(`(?m)^  rcc ((\w+) .*)$`).FindAllStringSubmatch(server.out.String(), -1)
 	require.Len(t, lines, len(want))
 	for _, line := range lines {

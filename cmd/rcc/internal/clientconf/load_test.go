@@ -260,6 +260,34 @@ func TestGroupProperties(t *testing.T) {
 	require.EqualError(t, err, "f:2: heartbeat.interval.ms: must be less than session.timeout.ms (6000)")
 }
 
+func TestDisabledAutoCommitIsAWarningInAGroup(t *testing.T) {
+	for _, test := range []struct{ first, second, want string }{
+		{"enable.auto.commit=false", "", "first: enable.auto.commit"},
+		{"enable.auto.commit = FALSE ", "client.id=me", "first: enable.auto.commit"},
+		{"auto.commit.enable=0", "", "first: auto.commit.enable"},
+		{"enable.auto.commit=${env:COMMIT}", "", "first: enable.auto.commit"},
+		{"enable.auto.commit=true", "enable.auto.commit=false", "second: enable.auto.commit"},
+		{"enable.auto.commit=false", "enable.auto.commit=false", "second: enable.auto.commit"},
+		{"enable.auto.commit=false", "enable.auto.commit=true", ""},
+		{"enable.auto.commit=false\nenable.auto.commit=tRUE ", "", ""},
+		{"auto.commit.enable=false", "enable.auto.commit=1", ""},
+		{"enable.auto.commit=", "", ""},
+		{"group.id=billing", "", ""},
+	} {
+		for _, group := range []bool{true, false} {
+			files := mapReader(map[string]string{"first": test.first, "second": test.second})
+			c, err := Load(Sources{Files: []string{"first", "second"}, Group: group, read: files})
+			require.NoError(t, err, test)
+			if !group || test.want == "" {
+				require.Empty(t, c.Warnings, test)
+				continue
+			}
+			require.Len(t, c.Warnings, 1, test)
+			require.Contains(t, c.Warnings[0], test.want+" has no effect: rcc commits")
+		}
+	}
+}
+
 // Every name that can be suggested belongs to exactly one category.
 func TestKnownNamesAreClassified(t *testing.T) {
 	for _, name := range knownNames() {

@@ -29,8 +29,8 @@ orders gets 4 transactions a second, and every fifth aborts. Once a minute,
 another one stays open for 15 s, and holds back the consumers of orders/0.
 
 Try these in another terminal:
-  rcc consume orders -b %[1]s -g billing --until stable
-  rcc lag -g billing -b %[1]s
+  rcc consume orders -b %[1]s -g my-export --until stable
+  rcc lag -g my-export -b %[1]s
   rcc txn blocked -b %[1]s
   rcc explain orders/0@6 -b %[1]s
   rcc exporter -b %[1]s
