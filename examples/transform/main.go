@@ -35,7 +35,11 @@ func main() {
 
 func serve(ctx context.Context, broker, instance string) error {
 	enrich := func(ctx context.Context, r *kgo.Record) ([]*kgo.Record, error) {
-		return []*kgo.Record{{Topic: "enriched", Key: r.Key, Value: bytes.ToUpper(r.Value)}}, nil
+		out := &kgo.Record{Topic: "enriched", Key: r.Key}
+		if r.Value != nil { // a tombstone must stay nil, or compaction keeps its key
+			out.Value = bytes.ToUpper(r.Value)
+		}
+		return []*kgo.Record{out}, nil
 	}
 	w, err := rcworker.New(rcworker.Config{Transform: enrich, Concurrency: 256, Retries: math.MaxInt},
 		kgo.SeedBrokers(broker), kgo.ConsumerGroup("enricher"), kgo.ConsumeTopics("orders"),

@@ -20,6 +20,28 @@ import (
 
 func TestMain(m *testing.M) { servicetest.Main(m, main) }
 
+func TestTombstoneStaysATombstone(t *testing.T) {
+	servicetest.EachCluster(t, []string{"orders", "enriched"}, func(t *testing.T, c *kafkatest.Cluster) {
+		c.Produce(t, "orders", 0, kafkatest.Batch{Records: []kafkatest.Record{
+			{Key: []byte("paid"), Value: []byte("paid")}, {Key: []byte("empty"), Value: []byte{}}, {Key: []byte("deleted")},
+		}})
+		p := servicetest.Start(t, "BROKER="+c.Addrs()[0])
+		servicetest.AwaitNoLag(t, c, "enricher", "orders")
+		p.Stop()
+
+		output := c.Client(t, kgo.ConsumeTopics("enriched"), kgo.FetchIsolationLevel(kgo.ReadCommitted()))
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		values := make(map[string][]byte)
+		for len(values) < 3 {
+			fetches := output.PollFetches(ctx)
+			require.NoError(t, fetches.Err())
+			fetches.EachRecord(func(r *kgo.Record) { values[string(r.Key)] = r.Value })
+		}
+		require.Equal(t, map[string][]byte{"paid": []byte("PAID"), "empty": {}, "deleted": nil}, values)
+	})
+}
+
 // Each instance is killed as soon as it has written an output, which is usually before its first commit.
 func TestKillsNeitherLoseNorRepeatAnOutput(t *testing.T) {
 	servicetest.EachCluster(t, []string{"orders", "enriched"}, func(t *testing.T, c *kafkatest.Cluster) {
