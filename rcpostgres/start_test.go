@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kadm"
@@ -132,7 +133,12 @@ func TestNewRejectsAConfigAtWhichPgxWouldPanic(t *testing.T) {
 	require.NoError(t, err)
 	defer fromNew2.Close()
 
+	emptied := fromNew.Config()
+	emptied.ConnConfig.Config = pgconn.Config{}
 	for name, pool := range map[string]*pgxpool.Config{
+		"literal without a URL":          {ConnConfig: poolConfig(t, "").ConnConfig},
+		"literal ConnConfig":             withConn(fromNew.Config(), &pgx.ConnConfig{Config: fromNew.Config().ConnConfig.Config}),
+		"literal pgconn.Config":          emptied,
 		"nil":                            nil,
 		"empty":                          {},
 		"literal":                        {ConnConfig: fromNew.Config().ConnConfig},
