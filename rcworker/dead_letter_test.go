@@ -82,6 +82,16 @@ func (j *journal) batchHandler(calls *atomic.Int32, err error) func(context.Cont
 	}
 }
 
+// Stored dead letters have these headers, so the names must not change.
+func TestDeadLetterHeaderNamesAreStable(t *testing.T) {
+	require.Equal(t, "rcworker.topic", rcworker.HeaderTopic)
+	require.Equal(t, "rcworker.partition", rcworker.HeaderPartition)
+	require.Equal(t, "rcworker.offset", rcworker.HeaderOffset)
+	require.Equal(t, "rcworker.timestamp", rcworker.HeaderTimestamp)
+	require.Equal(t, "rcworker.group", rcworker.HeaderGroup)
+	require.Equal(t, "rcworker.error", rcworker.HeaderError)
+}
+
 func TestDeadLetterHasTheRecordAndItsOrigin(t *testing.T) {
 	withDeadLetters(t, func(t *testing.T, f *fixture) {
 		own, written := kgo.RecordHeader{Key: "trace", Value: []byte("7")}, time.Now().Add(-time.Hour)
