@@ -51,7 +51,7 @@ jobs:
     steps:
       - uses: actions/checkout@v7
         with:
-          fetch-depth: 0 # .ci/apidiff needs its baseline commit
+          fetch-depth: 0 # .ci/apidiff needs the last release
       - uses: actions/setup-go@v7
         with:
           go-version: "1.26"

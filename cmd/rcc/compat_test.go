@@ -29,9 +29,10 @@ import (
 	"example.com/readcommitted/internal/testkit/kafkatest"
 )
 
-// Scripts depend on the flags, keys and verdicts in testdata/compat. Lines may be
-// added to its golden files, but not changed or removed, except for a flag type
-// that is widened and still accepts its old values.
+// Scripts depend on the flags, keys and verdicts in testdata/compat. A changed or
+// removed line of its golden files needs an upgrade step in the changelog, except
+// for a flag type that is widened and still accepts its old values. Stored reports
+// have the keys of keys/run.txt and keys/audit.txt, so those must keep loading.
 
 // rcc at commit 28bb00e wrote this report with this known-failing file, against a
 // kfake cluster that ignored the DescribeProducers request of D-01. Do not

@@ -43,6 +43,11 @@ func readManual(t *testing.T) (pages []manualPage) {
 	return pages
 }
 
+// readManualWithoutChangelog is for checks that a name exists, because the changelog also names what was removed.
+func readManualWithoutChangelog(t *testing.T) []manualPage {
+	return slices.DeleteFunc(readManual(t), func(p manualPage) bool { return filepath.Base(p.path) == "CHANGELOG.md" })
+}
+
 // captures returns the first group of each match.
 func captures(pattern *regexp.Regexp, texts ...string) (all []string) {
 	for _, text := range texts {
@@ -109,7 +114,7 @@ func TestManualFlagsExist(t *testing.T) {
 	flag, loneFlag := regexp.MustCompile(`\s(--?[a-zA-Z][\w.-]*)`), regexp.MustCompile(`^(--[a-z][\w.-]*)`)
 	ofOtherTools := []string{"--full"}
 	root := newTestCommandLine()
-	for _, page := range readManual(t) {
+	for _, page := range readManualWithoutChangelog(t) {
 		for _, line := range captures(commandLine, page.code()...) {
 			line, _, _ = strings.Cut(line, " -- ")
 			cmd, _, _ := root.Find(strings.Fields(strings.ReplaceAll(line, ",", " ")))
@@ -140,7 +145,7 @@ func acceptsFlag(cmd *cobra.Command, flag string) bool {
 func TestManualOptionsExist(t *testing.T) {
 	t.Parallel()
 	declaration := regexp.MustCompile(`(?m)^(?:func |type |var |const |\t)([A-Z]\w*)`)
-	pages := readManual(t)
+	pages := readManualWithoutChangelog(t)
 	for pkg, dir := range map[string]string{"rcconsumer": "rcconsumer", "rckafkago": "rckafkago", "rcpostgres": "rcpostgres", "rcprom": "rcprom", "rcworker": "rcworker", "rckgo": "rckgo", "kgo": "rckgo"} {
 		declared := captures(declaration, goSources(t, dir, false)...) // rckgo has all of kgo's names
 		qualified := regexp.MustCompile(`\b` + pkg + `\.([A-Z]\w*)`)
