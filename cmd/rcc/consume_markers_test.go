@@ -25,17 +25,22 @@ var (
 	unlistedAbort = batchtest.Log{batchtest.Data(0, 0), batchtest.Data(1, 3).Txn(7), batchtest.Abort(4, 7), batchtest.Data(5, 5)}
 	listedCommit  = batchtest.Log{batchtest.Data(0, 0), batchtest.Data(1, 3).Txn(8), batchtest.Commit(4, 8), batchtest.Data(5, 5)}
 	lostMarker    = batchtest.Log{batchtest.Data(0, 0), batchtest.Data(2, 2).Txn(7), batchtest.Abort(4, 7), batchtest.Data(5, 5)}
-	twoEpochs     = batchtest.Log{batchtest.Data(0, 1), batchtest.Data(2, 2).Txn(7), batchtest.Data(3, 3).Txn(7).Epoch(1), batchtest.Commit(4, 7).Epoch(2)}
+	emptiedMarker = batchtest.Log{batchtest.Data(0, 0), batchtest.Data(1, 3).Txn(7), batchtest.EmptyControl(4, 7), batchtest.Data(5, 5)}
+	// The wait for a listed transaction ends after 1 MiB.
+	farCommit = batchtest.Log{batchtest.Data(0, 0), batchtest.Data(1, 3).Txn(8).Size(1 << 19), batchtest.Commit(4, 8), batchtest.Data(5, 5)}
+	twoEpochs = batchtest.Log{batchtest.Data(0, 1), batchtest.Data(2, 2).Txn(7), batchtest.Data(3, 3).Txn(7).Epoch(1), batchtest.Commit(4, 7).Epoch(2)}
 )
 
 func TestConsumeWithAWrongList(t *testing.T) {
 	t.Parallel()
 	const (
-		leaked    = `^rcc: wrong output: orders/0: printed aborted records of producer 7 within offsets 1 to 3; .* offset 4\n.*--require-markers\n$`
+		leaked    = `^rcc: wrong output: orders/0: printed aborted records of producer 7 within offsets 1 to 3; .* offset 4\n.*again without --trust-aborted-list\n$`
+		tooFar    = `^rcc: wrong output: orders/0: skipped committed .* offset 4\n.*stopped waiting .* again with --require-markers\n$`
+		missing   = `^rcc: output may be wrong: orders/0 at offset [12], producer 7: a transaction's marker is missing, so the broker's list .*\n.*rcc check audit.*\n$`
 		skipped   = `skipped committed records of producer 8 within offsets 1 to 3`
 		undecided = `offset 2: .*producer 7: .*seek to offset 3 .*\n.*--from OFFSET`
 		unwritten = `offset 2: .*producer 7: [^;]* no gap in between; see docs/kafka-faults.md#a-marker-that-is-never-written\n$`
-		unmarked  = `^rcc: output may be wrong: orders/0 at offset 2, producer 7: the marker at offset 4 .*\n.*--require-markers.*\n$`
+		unmarked  = `^rcc: output may be wrong: orders/0 at offset 2, producer 7: the marker at offset 4 .*\n.*rcc check audit.*\n$`
 	)
 	for _, test := range []struct {
 		log           batchtest.Log
@@ -43,18 +48,40 @@ func TestConsumeWithAWrongList(t *testing.T) {
 		code          int
 		stderr        string
 	}{
-		{unlistedAbort, "-e stable", "0 1 2 3 5 ", cli.ExitFindings, leaked},
-		{unlistedAbort, "-e stable -g g", "0 1 2 3 5 ", cli.ExitFindings, leaked},
-		{unlistedAbort[:3], "-e stable", "0 1 2 3 ", cli.ExitFindings, leaked},
-		{unlistedAbort, "-e stable --last 2", "0 1 2 3 5 ", cli.ExitFindings, leaked},
-		{unlistedAbort, "-e stable -o 2", "5 ", cli.ExitOK, "^$"}, // the search corrects the first transaction of a read
-		{listedCommit, "-e stable -o 2", "5 ", cli.ExitFindings, "offsets 2 to 3"},
-		{listedCommit, "-e stable", "0 5 ", cli.ExitFindings, skipped},
-		{listedCommit, "-n 2 -g g", "0 5 ", cli.ExitFindings, skipped},
-		{twoEpochs, "-e stable", "0 1 2 3 ", cli.ExitOK, unmarked},
-		{twoEpochs, "-e stable -g g", "0 1 2 3 ", cli.ExitOK, unmarked},
-		{twoEpochs, "-e stable --last 2", "2 3 ", cli.ExitOK, unmarked},
+		{unlistedAbort, "-e stable", "0 5 ", cli.ExitOK, "^$"},
+		{unlistedAbort, "-e stable -g g", "0 5 ", cli.ExitOK, "^$"},
+		{unlistedAbort, "-e stable -o 2", "5 ", cli.ExitOK, "^$"},
+		{unlistedAbort, "-e stable --last 2", "0 5 ", cli.ExitOK, "^$"},
+		{unlistedAbort, "-e 3 --last 1", "0 ", cli.ExitOK, "^$"},
+		{listedCommit, "-e stable", "0 1 2 3 5 ", cli.ExitOK, "^$"},
+		{listedCommit, "-e stable --last 2", "3 5 ", cli.ExitOK, "^$"},
+		{listedCommit, "-e 3 --last 1", "2 ", cli.ExitOK, "^$"},
+		{farCommit, "-e stable", "0 5 ", cli.ExitFindings, tooFar},
+		{farCommit, "-e stable --last 2", "0 5 ", cli.ExitFindings, tooFar},
+		{farCommit, "-e stable --last 2 -X replica.fetch.max.bytes=4000000", "3 5 ", cli.ExitOK, "^$"},
+		{lostMarker, "-e stable", "0 2 5 ", cli.ExitOK, missing},
+		{lostMarker, "-e stable --last 2", "2 5 ", cli.ExitOK, missing},
+		{emptiedMarker, "-e stable", "0 1 2 3 5 ", cli.ExitOK, missing},
+		{emptiedMarker, "-e stable -g g", "0 1 2 3 5 ", cli.ExitOK, missing},
+		{emptiedMarker, "-e stable -v", "0 1 2 3 5 ", cli.ExitOK, `(?s)\[WARN\] a transaction's marker is missing.*output may be wrong`},
+		{emptiedMarker, "-e 1", "0 ", cli.ExitOK, "^$"},
+		{twoEpochs, "-e stable", "0 1 ", cli.ExitUndecided, unwritten},
+		{twoEpochs, "-e stable -g g", "0 1 ", cli.ExitUndecided, unwritten},
+		{twoEpochs, "-e stable --last 2", "", cli.ExitUndecided, unwritten},
 		{twoEpochs, "-e stable -o 3", "3 ", cli.ExitOK, "^$"},
+
+		{unlistedAbort, "--trust-aborted-list -e stable", "0 1 2 3 5 ", cli.ExitFindings, leaked},
+		{unlistedAbort, "--trust-aborted-list -e stable -g g", "0 1 2 3 5 ", cli.ExitFindings, leaked},
+		{unlistedAbort[:3], "--trust-aborted-list -e stable", "0 1 2 3 ", cli.ExitFindings, leaked},
+		{unlistedAbort, "--trust-aborted-list -e stable --last 2", "0 1 2 3 5 ", cli.ExitFindings, leaked},
+		{listedCommit, "--trust-aborted-list -e stable -o 2", "5 ", cli.ExitFindings, "offsets 2 to 3"},
+		{listedCommit, "--trust-aborted-list -e stable", "0 5 ", cli.ExitFindings, skipped},
+		{listedCommit, "--trust-aborted-list -n 2 -g g", "0 5 ", cli.ExitFindings, skipped},
+		{twoEpochs, "--trust-aborted-list -e stable", "0 1 2 3 ", cli.ExitOK, unmarked},
+		{twoEpochs, "--trust-aborted-list -e stable -g g", "0 1 2 3 ", cli.ExitOK, unmarked},
+		{twoEpochs, "--trust-aborted-list -e stable --last 2", "2 3 ", cli.ExitOK, unmarked},
+		{twoEpochs, "--trust-aborted-list -e stable -o 3", "3 ", cli.ExitOK, "^$"},
+		{nil, "--trust-aborted-list --require-markers", "", cli.ExitUsage, "mutually exclusive"},
 
 		{unlistedAbort, "--require-markers -e stable", "0 5 ", cli.ExitOK, "^$"},
 		{unlistedAbort, "--require-markers -e stable -g g", "0 5 ", cli.ExitOK, "^$"},
@@ -84,7 +111,7 @@ func TestConsumeWithAWrongList(t *testing.T) {
 
 func TestSignalAndClosedPipeKeepTheirCodesAfterALeak(t *testing.T) {
 	t.Parallel()
-	args, appendToLog := forgeOrders(t, unlistedAbort[:2], "")
+	args, appendToLog := forgeOrders(t, unlistedAbort[:2], "--trust-aborted-list")
 	rcc := startCommand(t, args...)
 	rcc.waitForRecords(t, 4)
 	appendToLog(unlistedAbort[2:]...)

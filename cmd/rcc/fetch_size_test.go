@@ -41,14 +41,14 @@ func TestFetchesKeepToTheConfiguredLimits(t *testing.T) {
 	}
 }
 
-// The replica has copied the whole log in one append.
+// The replica has copied the whole log in one append. The omitted transaction exceeds the consumer's limit in bytes.
 func TestReplicaFetchBytesIsAProperty(t *testing.T) {
 	t.Parallel()
 	var log batchtest.Replica
 	log.WriteTxn(7, false, 1, 1, 100)
-	log.WriteTxn(7, false, 30, 1, 100_000)
+	log.WriteTxn(7, false, 400, 1, 100_000)
 	log.WriteTxn(8, false, 1, 1, 100)
-	log.Replicate(func() int { return 10 << 20 })
+	log.Replicate(func() int { return 50 << 20 })
 	c := kafkatest.Fake(t, kafkatest.Config{})
 	topic := c.Topic(t, kafkatest.TopicConfig{})
 	c.Produce(t, topic, 0, kafkatest.Values(make([]string, log.End())...))
@@ -70,6 +70,6 @@ func TestReplicaFetchBytesIsAProperty(t *testing.T) {
 	}{"lag -g g": {"lagging", 0}, "consume -e stable -f offset%o": {"offset2", 3}} {
 		args := append(strings.Fields(command), topic, "-b", c.Addrs()[0])
 		require.Contains(t, string(requireExit(t, leak.exit, args...)), leak.text)
-		require.NotContains(t, string(requireExit(t, 0, append(args, "-X", "replica.fetch.max.bytes=10485760")...)), leak.text)
+		require.NotContains(t, string(requireExit(t, 0, append(args, "-X", "replica.fetch.max.bytes=52428800")...)), leak.text)
 	}
 }

@@ -40,7 +40,7 @@ Special cases:
     verdict exits with 4, and any other with 0.
   - A corrupt batch gives 3. lag exits with 4, because its 3 means high lag.
   - consume exits with 3 if it has printed aborted records or skipped committed
-    ones, and with 4 if --require-markers cannot decide a batch.
+    ones, and with 4 if it stops at a transaction whose marker is missing.
   - A path that is not a Kafka log gives 4.
   - Until the cluster removes an unresponsive broker from its metadata, the
     lookup of a coordinator can fail, even if the coordinator is another broker.
@@ -80,8 +80,9 @@ Examples:
     sasl.password=...
 
 If the brokers' replica.fetch.max.bytes was ever raised, pass its highest value
-to consume, lag and exporter, or they can take aborted records for committed
-ones. See docs/consumer.md#omitted-transactions.
+to lag and exporter, or they can take aborted records for committed ones.
+consume needs it only if that many bytes can exceed a limit of its wait for a
+marker. See docs/consumer.md#omitted-transactions.
 
 Unused and unknown keys are errors with -X. In a file:
   - A key that rcc does not use, such as acks, gets a note on stderr.

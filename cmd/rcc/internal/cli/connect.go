@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"slices"
 	"strconv"
 	"strings"
@@ -41,11 +40,7 @@ func (a *App) ClientOptions(command string, seeds []string) []kgo.Opt {
 	if versions := a.maxVersions.Load(); versions != nil {
 		opts = append(opts, kgo.MaxVersions(versions))
 	}
-	if a.Verbose {
-		opts = append(opts, kgo.WithLogger(a.debugLogger()))
-	} else { // a consumer without a logger would repeat a command's own report of a leak
-		opts = append(opts, kgo.WithLogger(kgo.BasicLogger(io.Discard, kgo.LogLevelNone, nil)))
-	}
+	opts = append(opts, kgo.WithLogger(a.ClientLogger()))
 	return append(opts, a.Config.Options()...)
 }
 

@@ -39,7 +39,8 @@ type lastFinder struct {
 	leaders *leader.Client
 	spec    readSpec
 
-	searched atomic.Int64 // offsets, in the current call of find
+	searched       atomic.Int64   // offsets, in the current call of find
+	keepingMarkers map[int32]bool // by broker
 }
 
 // start returns the ranges that do not fail, each from the first of its last records. They must begin at the
@@ -88,8 +89,7 @@ func (f *lastFinder) find(ctx context.Context, ranges []*offsetRange) map[*offse
 			end = rng.from
 		}
 		all = append(all, &backwardSearch{
-			finder: f, partition: rng.leader, from: end, hi: end, missing: f.spec.last, step: f.spec.last, aborted: map[int64]bool{},
-			lookedAhead: end,
+			finder: f, partition: rng.leader, from: end, hi: end, missing: f.spec.last, step: f.spec.last, outcomes: f.newOutcomes(end),
 		})
 		total += max(0, end-rng.leader.LogStart)
 	}
@@ -102,9 +102,10 @@ func (f *lastFinder) find(ctx context.Context, ranges []*offsetRange) map[*offse
 		}
 		f.leaders.Read(ctx, isolation, cursors)
 		f.followRetention(ctx, active)
-		if f.spec.requireMarkers {
-			f.lookAhead(ctx, active)
+		for _, s := range active {
+			s.completeWindow()
 		}
+		f.lookAhead(ctx, active)
 		for _, s := range active {
 			s.endWindow()
 		}
@@ -112,7 +113,7 @@ func (f *lastFinder) find(ctx context.Context, ranges []*offsetRange) map[*offse
 	}
 	failed := make(map[*offsetRange]error)
 	for i, s := range all {
-		if f.spec.requireMarkers && s.missing > 0 { // the consumer may find that an abort marker is not the batch's own
+		if s.missing > 0 { // the consumer may find that an abort marker is not the batch's own
 			s.from = min(s.from, s.partition.LogStart)
 		}
 		ranges[i].from = max(s.from, s.partition.LogStart)
@@ -179,11 +180,8 @@ type backwardSearch struct {
 	floor       int64
 	offsetBytes float64 // in the latest window that had any
 
-	// aborted says whether a producer's first marker from hi on, if known, is an abort. Kafka may omit such
-	// transactions from its responses, as abortset.Doubt explains.
-	aborted map[int64]bool
-	// A look-ahead for more markers reads between these offsets.
-	lookedAhead, highWatermark int64
+	outcomes                  txnOutcomes
+	lastStable, highWatermark int64
 
 	window window
 }
@@ -197,11 +195,17 @@ type window struct {
 	abandoned bool        // it seems too large, or has a corrupt batch that may not be needed
 }
 
-// offsetRun is the offsets of consecutive records of a batch. A marker has none.
+// offsetRun is the offsets of consecutive records of a batch. A marker and an offset gap have none.
 type offsetRun struct {
+	txnRole
 	first, count int64
-	kind         abortset.Kind
-	producer     int64
+	position     int64 // of the batch; from the window's start, until the window is complete
+	gap          bool
+}
+
+// needsMarker is false for producer ID -1, which Kafka accepts in a transactional batch, and never writes a marker for.
+func (run offsetRun) needsMarker() bool {
+	return run.kind == abortset.Transactional && run.producer >= 0
 }
 
 func (s *backwardSearch) done() bool {
@@ -232,28 +236,16 @@ func (s *backwardSearch) sizeNextFetch() {
 
 func (s *backwardSearch) consume(fetched *leader.Fetched) error {
 	w := &s.window
-	opts := pass.Options{Offset: w.Next, ReadUncommitted: s.finder.spec.uncommitted, KeepControl: true, Aborted: true}
-	list := fetched.AbortedTransactions
-	if s.finder.spec.requireMarkers {
-		list = nil
-	}
-	s.highWatermark = max(s.partition.HW, fetched.HighWatermark) // a response may have -1
-	result := new(pass.Scanner).Scan(opts, fetched.RecordBatches, list)
-	for _, b := range result.Aborted {
-		w.include(b)
-	}
-	err := result.Err
-	for _, k := range result.Kept {
-		if !w.include(k.Batch) || k.Control && s.finder.spec.uncommitted {
-			continue
-		}
-		if decodeErr := w.addRecords(k); decodeErr != nil {
+	s.lastStable = max(s.partition.LSO, fetched.LastStableOffset) // a response may have -1
+	s.highWatermark = max(s.partition.HW, fetched.HighWatermark)
+	batches, err := s.finder.scan(fetched, w.Next)
+	for _, b := range batches {
+		if decodeErr := w.add(b); decodeErr != nil {
 			err = decodeErr
-			result.Next = max(w.Next, k.First())
 			break
 		}
 	}
-	w.Next = result.Next
+	s.outcomes.append(batches) // the response may go beyond the search's end
 	if w.bytes > 0 {
 		s.offsetBytes = float64(w.bytes) / float64(max(1, min(w.Next, w.End)-w.start))
 	}
@@ -269,42 +261,61 @@ func (s *backwardSearch) consume(fetched *leader.Fetched) error {
 	return err
 }
 
-// include reports whether a batch has offsets of the window. It extends the window to all records of the first one.
-func (w *window) include(b pass.Batch) bool {
-	if b.LastOffset() < w.Next || b.BaseOffset() >= w.End {
-		return false
+// add moves the window's read past a batch. It extends the window to all records of the first one.
+func (w *window) add(b searchedBatch) error {
+	if w.Next < min(b.BaseOffset(), w.End) {
+		w.records = append(w.records, offsetRun{gap: true})
 	}
-	if b.BaseOffset() < w.start {
-		w.start = max(w.LogStart, min(w.start, leader.FirstOffset(b)))
+	if b.BaseOffset() < w.End && w.Next < w.End {
+		if b.BaseOffset() < w.start {
+			w.start = max(w.LogStart, min(w.start, leader.FirstOffset(b.Batch)))
+		}
+		if err := w.addRecords(b); err != nil && !b.listed { // the consumer decodes no aborted batch
+			w.Next = max(w.Next, b.kept.First())
+			return err
+		}
+		w.bytes += int64(len(b.Bytes()))
 	}
-	w.bytes += int64(len(b.Bytes()))
-	return true
+	w.Next = b.LastOffset() + 1
+	return nil
 }
 
 // addRecords decodes only a batch from which compaction has removed records, or one of an old format.
-func (w *window) addRecords(k pass.Kept) error {
-	kind, _ := pass.KindOf(k.Batch) // the scan has validated it
-	if k.Control {
-		w.records = append(w.records, offsetRun{kind: kind, producer: k.Batch.ProducerID()})
-		return nil
-	}
+func (w *window) addRecords(b searchedBatch) error {
 	add := func(first, end int64) {
 		first = max(first, w.start)
 		end = min(end, w.End)
 		if first < end {
-			w.records = append(w.records, offsetRun{first, end - first, kind, k.Batch.ProducerID()})
+			w.records = append(w.records, offsetRun{txnRole: b.txnRole, first: first, count: end - first, position: w.bytes})
 		}
 	}
-	if base := k.Batch.BaseOffset(); int64(k.Records) == k.Last-base+1 {
-		add(base, k.Last+1)
-		return nil
+	switch {
+	case b.endsTxn():
+		w.records = append(w.records, offsetRun{txnRole: b.txnRole, position: w.bytes})
+	case b.kept == nil:
+	case int64(b.kept.Records) == b.LastOffset()-b.BaseOffset()+1:
+		add(b.BaseOffset(), b.LastOffset()+1)
+	default:
+		k := *b.kept
+		k.From = min(k.From, w.start)
+		records, err := new(pass.Decoder).Append(nil, k)
+		for _, r := range records {
+			add(r.Offset, r.Offset+1)
+		}
+		return err
 	}
-	k.From = min(k.From, w.start)
-	records, err := new(pass.Decoder).Append(nil, k)
-	for _, r := range records {
-		add(r.Offset, r.Offset+1)
+	return nil
+}
+
+// completeWindow follows the window's read.
+func (s *backwardSearch) completeWindow() {
+	w := &s.window
+	if w.EmptyTail {
+		w.records = append(w.records, offsetRun{gap: true})
 	}
-	return err
+	for i := range w.records {
+		w.records[i].position -= w.bytes + s.bytes
+	}
 }
 
 // endWindow counts the window's records, and chooses the size of the next.
@@ -326,11 +337,8 @@ func (s *backwardSearch) endWindow() {
 
 func (s *backwardSearch) count(w *window) {
 	for _, run := range slices.Backward(w.records) {
-		switch n := min(run.count, s.missing); {
-		case isMarker(run.kind):
-			s.aborted[run.producer] = run.kind == abortset.Abort
-		case run.kind == abortset.Transactional && s.aborted[run.producer]:
-		case n > 0:
+		returned := s.outcomes.prepend(run)
+		if n := min(run.count, s.missing); returned && n > 0 {
 			s.missing -= n
 			s.from = run.first + run.count - n
 		}

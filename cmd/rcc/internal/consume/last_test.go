@@ -66,7 +66,7 @@ func (l *forgedLog) from(offset int64, limit int) (raw []byte) {
 	return raw
 }
 
-func (l *forgedLog) serve(fake *kfake.Cluster) {
+func (l *forgedLog) serveOffsets(fake *kfake.Cluster) {
 	fake.ControlKey(kmsg.ListOffsets.Int16(), func(r kmsg.Request) (kmsg.Response, error, bool) {
 		fake.KeepControl()
 		req, _ := r.(*kmsg.ListOffsetsRequest)
@@ -76,6 +76,10 @@ func (l *forgedLog) serve(fake *kfake.Cluster) {
 			{Topic: "t", Partitions: []kmsg.ListOffsetsResponseTopicPartition{part}},
 		}}, nil, true
 	})
+}
+
+func (l *forgedLog) serve(fake *kfake.Cluster) {
+	l.serveOffsets(fake)
 	fake.ControlKey(kmsg.Fetch.Int16(), func(r kmsg.Request) (kmsg.Response, error, bool) {
 		fake.KeepControl()
 		req, _ := r.(*kmsg.FetchRequest)

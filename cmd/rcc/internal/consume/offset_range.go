@@ -65,9 +65,17 @@ type readSpec struct {
 	from, until cli.Bound          // a committed offset overrides from
 	last        int64              // 0 without --last; from is then the end
 	uncommitted bool
-
-	requireMarkers bool
+	markerMode  markerMode
 }
+
+// markerMode says how long a transaction's records wait for its marker.
+type markerMode uint8
+
+const (
+	limitedWait markerMode = iota
+	requireMarkers
+	trustAbortedList
+)
 
 func (spec readSpec) isolation() string {
 	if spec.uncommitted {

@@ -22,6 +22,8 @@ const maxWrongVerdicts = maxSummaryLines + 1
 // get to them. So each anomaly waits until the read has passed its marker or has ended, and only the offsets
 // that the read has covered count. The zero value is ready to use.
 type wrongVerdicts struct {
+	mode markerMode
+
 	mu              sync.Mutex
 	reads           map[txns.TopicPartition]*partitionRead
 	wrong, unmarked warnings
@@ -153,12 +155,20 @@ func (read *partitionRead) describe(a rcconsumer.Anomaly) (line string, covered 
 func (w *wrongVerdicts) warn(a *cli.App) {
 	w.mu.Lock()
 	lines := slices.Concat(
-		w.wrong.take("wrong output", "the broker's list of aborted transactions or its last stable offset was wrong; read these offsets again with --require-markers"),
-		w.unmarked.take("output may be wrong", "--require-markers stops before such a batch"))
+		w.wrong.take("wrong output", w.wrongOutputAdvice()),
+		w.unmarked.take("output may be wrong", "rcc check audit TOPIC --replicas looks for the cause; see docs/kafka-faults.md"))
 	w.mu.Unlock()
 	for _, line := range lines {
 		a.Warnf("%s", line)
 	}
+}
+
+func (w *wrongVerdicts) wrongOutputAdvice() string {
+	const cause = "the broker's list of aborted transactions or its last stable offset was wrong"
+	if w.mode == trustAbortedList {
+		return cause + "; read these offsets again without --trust-aborted-list"
+	}
+	return cause + ", and rcc had stopped waiting for the marker (docs/consumer.md#limits); read these offsets again with --require-markers"
 }
 
 // finish prints the remaining lines, and returns the error for the exit code. The consumer must be closed,
