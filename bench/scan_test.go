@@ -6,6 +6,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"example.com/readcommitted/abortset"
 	"example.com/readcommitted/batchdecode"
 	"example.com/readcommitted/internal/pass"
 	"example.com/readcommitted/internal/testkit/batchtest"
@@ -14,7 +15,7 @@ import (
 // BenchmarkScan reports the speed of filtering without decoding, beside its
 // physical limit: one CRC-32C call per batch, with the batch boundaries known in
 // advance. The response is in the CPU cache for both. As in the consumer, the scan
-// audits the markers and allocates the index of the kept batches.
+// checks the markers and allocates the index of the kept batches.
 func BenchmarkScan(b *testing.B) {
 	for _, records := range []int{1, 10, 100} {
 		for _, aborted := range []int{0, 50} {
@@ -22,9 +23,13 @@ func BenchmarkScan(b *testing.B) {
 			b.Run(c.String(), func(b *testing.B) {
 				rp := c.response()
 				var scanner pass.Scanner
-				o := pass.Options{Audit: new(pass.Audit), Hold: pass.Hold{Below: rp.LastStableOffset, Outcomes: new(pass.Outcomes)}}
-				scan := func() { sink += scanner.Scan(o, rp.RecordBatches, rp.AbortedTransactions).Next }
-				require.Equal(b, rp.HighWatermark, scanner.Scan(o, rp.RecordBatches, rp.AbortedTransactions).Next)
+				o := pass.Options{Audit: new(pass.Audit), Input: pass.WaitInput{LastStableOffset: rp.LastStableOffset, HighWatermark: rp.HighWatermark}}
+				next := func() int64 {
+					o.Wait = pass.NewLimitedWait(abortset.DefaultReplicaFetchBytes) // it would skip batches that it has seen
+					return scanner.Scan(o, rp.RecordBatches, rp.AbortedTransactions).Next
+				}
+				scan := func() { sink += next() }
+				require.Equal(b, rp.HighWatermark, next())
 
 				b.ReportAllocs()
 				scanTime, crcTime := alternate(b, 64, scan, bareCRC(b, rp.RecordBatches))

@@ -46,10 +46,18 @@ type anomalyCase struct {
 	log               batchtest.Log
 	aborted           []kmsg.FetchResponseTopicPartitionAbortedTransaction
 	maxBatches        int
+	trustsList        bool // by default, the consumer would be right or stop
 	want              []int64
 	next              int64
 	anomaly           rcconsumer.Anomaly
 	wantBeforeFailure []int64 // offsets returned before the error under AnomalyFail
+}
+
+func (c *anomalyCase) option() kgo.Opt {
+	if c.trustsList {
+		return trustList
+	}
+	return kgo.WithHooks()
 }
 
 // anomalyCases returns logs that contradict the aborted transactions in the
@@ -87,7 +95,15 @@ func anomalyCases() []anomalyCase {
 			anomaly: entry(rcconsumer.AnomalyKindDuplicate),
 		},
 		{
-			name: "leaked",
+			name: "missing, in several responses",
+			log: batchtest.Log{
+				batchtest.Data(0, 1), batchtest.Data(2, 3).Txn(1), batchtest.Abort(4, 1), batchtest.Data(5, 5),
+			},
+			maxBatches: 1, want: []int64{0, 1, 5}, next: 6,
+			anomaly: entry(rcconsumer.AnomalyKindMissing), wantBeforeFailure: []int64{0, 1},
+		},
+		{
+			name: "leaked", trustsList: true,
 			log: batchtest.Log{
 				batchtest.Data(0, 1), batchtest.Data(2, 3).Txn(1), batchtest.Abort(4, 1), batchtest.Data(5, 5),
 			},
@@ -95,15 +111,15 @@ func anomalyCases() []anomalyCase {
 			anomaly: leaked, wantBeforeFailure: []int64{0, 1, 2, 3},
 		},
 		{
-			name: "unmarked", log: twoEpochs(batchtest.Commit), want: []int64{0, 1, 2, 3, 5}, next: 6,
+			name: "unmarked", trustsList: true, log: twoEpochs(batchtest.Commit), want: []int64{0, 1, 2, 3, 5}, next: 6,
 			anomaly: entry(rcconsumer.AnomalyKindUnmarked), wantBeforeFailure: []int64{0, 1, 2, 3},
 		},
 		{
-			name: "unmarked, in several responses", log: twoEpochs(batchtest.Commit), maxBatches: 1, want: []int64{0, 1, 2, 3, 5}, next: 6,
+			name: "unmarked, in several responses", trustsList: true, log: twoEpochs(batchtest.Commit), maxBatches: 1, want: []int64{0, 1, 2, 3, 5}, next: 6,
 			anomaly: entry(rcconsumer.AnomalyKindUnmarked), wantBeforeFailure: []int64{0, 1, 2, 3},
 		},
 		{
-			name: "unmarked, before an abort", log: twoEpochs(batchtest.Abort), aborted: batchtest.Aborted(1, 2), want: []int64{0, 1, 5}, next: 6,
+			name: "unmarked, before an abort", trustsList: true, log: twoEpochs(batchtest.Abort), aborted: batchtest.Aborted(1, 2), want: []int64{0, 1, 5}, next: 6,
 			anomaly: entry(rcconsumer.AnomalyKindUnmarked),
 		},
 	}
@@ -150,7 +166,7 @@ func TestAnomalyIsReportedAndMarkersWin(t *testing.T) {
 				stub.Aborted = test.aborted
 				stub.MaxBatches = test.maxBatches
 				var hook anomalyHook
-				c := env.Consumer(rctest.StartAt(0), rcconsumer.WithHooks(&hook))
+				c := env.Consumer(rctest.StartAt(0), test.option(), rcconsumer.WithHooks(&hook))
 				require.Equal(t, test.want, rctest.ReadOffsets(t, c, len(test.want)))
 				rctest.WaitForPosition(t, c, test.next)
 				all := hook.seen()
@@ -174,7 +190,7 @@ func TestAnomalyFailStopsPartition(t *testing.T) {
 				stub := env.Stub(0, test.log...)
 				stub.Aborted = test.aborted
 				stub.MaxBatches = test.maxBatches
-				c := env.Consumer(rctest.StartAt(0), rcconsumer.OnAnomalyDo(rcconsumer.AnomalyFail))
+				c := env.Consumer(rctest.StartAt(0), test.option(), rcconsumer.OnAnomalyDo(rcconsumer.AnomalyFail))
 				var got []int64
 				var e *rcconsumer.AnomalyError
 				for e == nil {
@@ -281,9 +297,9 @@ func TestAbortedBatchHookReceivesHeaderFields(t *testing.T) {
 
 // evictBeforeAnomaly returns a consumer with AnomalyFail that has found an anomaly in partition 0, and
 // has paused that partition. A large record of other, which is partition 1, has evicted its records.
-func evictBeforeAnomaly(t *testing.T, env *rctest.Env, other *rctest.StubPartition) (c *rcconsumer.Consumer, paused map[string][]int32) {
+func evictBeforeAnomaly(t *testing.T, env *rctest.Env, other *rctest.StubPartition, opts ...kgo.Opt) (c *rcconsumer.Consumer, paused map[string][]int32) {
 	t.Helper()
-	c = env.Consumer(rctest.FirstPartitions(2), rcconsumer.OnAnomalyDo(rcconsumer.AnomalyFail), rcconsumer.BufferBytes(100_000))
+	c = env.Consumer(append(opts, rctest.FirstPartitions(2), rcconsumer.OnAnomalyDo(rcconsumer.AnomalyFail), rcconsumer.BufferBytes(100_000))...)
 	rctest.Eventually(t, "the anomaly", func() bool { return c.Stats()[rctest.Topic][0].Anomalies == 1 })
 	return c, evict(t, env, c, other)
 }
@@ -311,7 +327,7 @@ func TestAnomalyFailOutlastsEviction(t *testing.T) {
 				stub, other := env.Stub(0, test.log...), env.Stub(1)
 				stub.Aborted = test.aborted
 				stub.MaxBatches = test.maxBatches
-				c, paused := evictBeforeAnomaly(t, env, other)
+				c, paused := evictBeforeAnomaly(t, env, other, test.option())
 				env.Update(func() {
 					stub.Log = rctest.SingleRecordBatches(0, 5)
 					stub.Aborted = nil

@@ -191,6 +191,6 @@ func (v *commitVerifier) sendsIDs(ctx context.Context, pending pendingOffsets) b
 
 	ctx, cancel := context.WithTimeout(ctx, broker.SlowAfter)
 	defer cancel()
-	resp, err := kgoopt.RequestVersions(ctx, v.c.cl, v.c.cl.Broker(int(v.c.monitor.Coordinator())))
+	resp, err := broker.RequestVersions(ctx, v.c.cl, v.c.cl.Broker(int(v.c.monitor.Coordinator())))
 	return err == nil && kgoopt.Supports(v.c.cl, resp, kmsg.OffsetCommit, minOffsetCommitByID)
 }

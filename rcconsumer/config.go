@@ -235,6 +235,9 @@ func (c *config) compile() error {
 	if c.requireMarkers && c.readUncommitted {
 		return errors.New("RequireMarkers cannot be combined with read_uncommitted")
 	}
+	if c.requireMarkers && c.trustAbortedList {
+		return errors.New("RequireMarkers cannot be combined with TrustAbortedList")
+	}
 	if err := c.checkCallbacks(); err != nil {
 		return err
 	}

@@ -25,6 +25,7 @@ func TestDefaultLogLimitsEachSubjectApart(t *testing.T) {
 		for id := range int32(500) {
 			r.anomaly(Anomaly{Kind: AnomalyKindLeaked, MarkerOffset: 1})
 			r.anomaly(Anomaly{Kind: AnomalyKindUnmarked})
+			r.missingMarker(Anomaly{Detail: "gone"})
 			r.loss(partition.Key{Topic: "t", Partition: id}, partition.Loss{Cause: partition.LossDeleted, First: 3, End: 50})
 		}
 		r.losses.swapClusterID("primary")
@@ -39,7 +40,7 @@ func TestDefaultLogLimitsEachSubjectApart(t *testing.T) {
 		for range 2 {
 			output.Reset()
 			report(r)
-			for text, lines := range map[string]int{"kind=leaked": 1, "kind=unmarked": 100, "loss=deleted": 100, "loss=cluster_changed": 1, "lines are dropped": 3} {
+			for text, lines := range map[string]int{"kind=leaked": 1, "kind=unmarked": 100, "loss=deleted": 100, "loss=cluster_changed": 1, "detail=gone": 10, "lines are dropped": 4} {
 				require.Equal(t, lines, strings.Count(output.String(), text), text)
 			}
 			time.Sleep(defaultLogInterval)

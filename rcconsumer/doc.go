@@ -35,22 +35,15 @@
 // and added again.
 //
 // At read_committed, the consumer returns every committed record and no aborted
-// one, provided that what it trusts is correct:
+// one. A broker's last stable offset (LSO) and its list of aborted transactions can
+// be wrong, so a transactional batch waits for its marker, which has the last word.
+// A Fetch that races with Kafka's cleaner can jump over records, so a gap at the
+// start of a response is confirmed by a second request.
 //
-//   - By default, it trusts the broker's last stable offset (LSO) and the list of
-//     aborted transactions in each Fetch response. A marker overrides that list if
-//     it follows its records in the same response, with no offset gap in between.
-//     The consumer also guards against Apache Kafka's common omission from the list
-//     ([ReplicaFetchBytes]). Otherwise a wrong list can make it return aborted
-//     records or skip committed ones, and an LSO that is too high can make it return
-//     records that abort later.
-//   - With [RequireMarkers], it trusts only the markers. It returns a transactional
-//     record only after reading its commit marker, and drops one only after reading
-//     its abort marker.
-//
-// By default, it also trusts that a response omits no batch. On a compacted topic, a
-// Fetch that races with Kafka's cleaner can jump over records, which the consumer then
-// skips. [RequireMarkers] confirms such a gap with a second request.
+// The list decides only a transaction whose marker is missing, or is more than 32 MiB
+// or 5 s away. A wrong list can then leak aborted records or skip committed ones.
+// [RequireMarkers] removes those limits, and [TrustAbortedList] the wait. If the log
+// proves that a marker was never written, the partition stops with an [*AnomalyError].
 //
 // In any case, a batch belongs to its producer's next marker in the log. That can be
 // the wrong marker if the replica has lost one, if the batch arrived after its own, or

@@ -15,7 +15,7 @@ func (c *Consumer) newPartitionEnv() partition.Env {
 			InGroup: cfg.group != "", InSession: cfg.session, Regex: cfg.regex, ResetPolicy: cfg.reset, Restart: kgoopt.ParseOffset(cfg.rawRestart),
 			CommitsStart: cfg.commitsStart(), CommitsMarks: cfg.commitMode.usesMarks(), CommitRecordsOnly: cfg.commitRecordsOnly,
 			ReadUncommitted: cfg.readUncommitted, KeepControl: cfg.keepControl, KeepRetryable: cfg.keepRetryable, SkipCRC: cfg.skipCRC,
-			ReplicaFetchBytes: int(cfg.replicaFetchBytes), RequireMarkers: cfg.requireMarkers,
+			ReplicaFetchBytes: int(cfg.replicaFetchBytes), RequireMarkers: cfg.requireMarkers, TrustAbortedList: cfg.trustAbortedList,
 			FailOnAnomaly: cfg.anomalyPolicy == AnomalyFail, ReportAborted: implements[HookAbortedBatch](cfg.hooks),
 			ReturnOnProgress: cfg.returnOnProgress, PrefersLag: cfg.preferLag != nil, ReplicaRecheck: cfg.replicaRecheck, StableOffsetInterval: cfg.stableInterval,
 			Decompressor: cfg.decompressor, MaxDecompressed: cfg.maxDecompressed, Pools: cfg.pools,
@@ -69,6 +69,11 @@ func (c *Consumer) reportEvents(k partition.Key, ev *partition.Events) {
 		for _, a := range ev.Scan.Anomalies {
 			c.report.anomaly(Anomaly(a))
 		}
+		if u := ev.Scan.Unconfirmed; u != nil {
+			c.report.missingMarker(Anomaly{
+				Kind: AnomalyKindUnmarked, Topic: k.Topic, Partition: k.Partition, Offset: u.BaseOffset, ProducerID: u.ProducerID, Detail: u.Reason,
+			})
+		}
 	}
 	if ev.Loss != nil {
 		c.report.loss(k, *ev.Loss)
@@ -97,6 +102,9 @@ func (c *Consumer) dispatch(p *partition.State, ev *partition.Events) {
 	}
 	if ev.LookupDue {
 		c.resetter.wakeup()
+	}
+	if ev.Waits {
+		c.timeWait(p)
 	}
 	if ev.CommitStart {
 		c.group.committer.wakeup()

@@ -21,26 +21,26 @@ import (
 
 // The tests of this file cover responses that a proxy has rebuilt, or that have raced with Kafka's cleaner.
 
-// The programs of TestRandomReplicas get exactly the committed records behind a proxy. With RequireMarkers, they
-// also do if single responses are wrong.
+// The programs of TestRandomReplicas get exactly the committed records behind a proxy, and if single responses
+// are wrong.
 func TestRandomDistortedResponses(t *testing.T) {
 	const readsAhead = "ranges are read ahead"
 	coverage := testseed.NewCoverage(t, map[string]int{readsAhead: 5})
-	for i, seed := range testseed.Series(t, cmp.Or(*searchCases, kafkatest.ByTier[uint64](30, 100, 500))) {
+	for i, seed := range testseed.Series(t, cmp.Or(*replicaCases, kafkatest.ByTier[uint64](30, 100, 500))) {
 		t.Run(fmt.Sprint(i), func(t *testing.T) {
 			t.Parallel()
 			random, c := rand.New(rand.NewPCG(seed, 3)), coverage.NewCase()
-			sc, races, truncates := drawSearchCase(random), random.IntN(2) == 0, random.IntN(2) == 0
+			sc, races, truncates := drawReplicaCase(random), random.IntN(2) == 0, random.IntN(2) == 0
 			if random.IntN(3) == 0 { // few of the drawn cases have the backlog and the link for read-ahead
-				sc = searchCase{Program: sc.Program, Brokers: 1, Partitions: pick(random, 1, 2), ReadAhead: true, Reuse: sc.Reuse, Shape: tcp(20 * time.Millisecond)}
+				sc = replicaCase{Program: sc.Program, Brokers: 1, Partitions: pick(random, 1, 2), ReadAhead: true, Reuse: sc.Reuse, Shape: tcp(20 * time.Millisecond)}
 				sc.logs = []*batchtest.Replica{drawReplica(random, 20<<20, 1<<20)}
 			}
 			if random.IntN(2) == 0 {
 				sc.logs[0] = drawCompacted(random, sc.logs[0].BytesFrom(0))
 			}
 			var runs rctest.AheadRuns
-			opts := append(sc.options(), rcconsumer.ReplicaFetchBytes(10<<20), rctest.SeparateProcessWithFastLogins(), rcconsumer.WithSlog(slog.New(runs.Handler())))
-			if races || random.IntN(2) == 0 {
+			opts := append(sc.options(), raisedAppends, rctest.SeparateProcessWithFastLogins(), rcconsumer.WithSlog(slog.New(runs.Handler())))
+			if random.IntN(4) == 0 {
 				opts = append(opts, requireMarkers)
 			}
 			t.Logf("%+v, races: %v", sc, races)
@@ -145,7 +145,7 @@ func TestCatchUpKeepsItsRateOnCompactedAndRebuiltBatches(t *testing.T) {
 						stub.Distort = rctest.Rebuilding(rctest.BaseZero, nil)
 					}
 				})
-				b, c := newBacklog(env, tcp(20*time.Millisecond), requireMarkers, rctest.SeparateProcessWithFastLogins())
+				b, c := newBacklog(env, tcp(20*time.Millisecond), rctest.SeparateProcessWithFastLogins())
 				requireOffsets(t, c, want)
 				downloads := float64(b.fetched()) / logBytes
 				t.Logf("%.2f downloads in %v", downloads, env.Elapsed())
@@ -164,11 +164,12 @@ func TestGapCostsAtMostOneSmallRequest(t *testing.T) {
 		opts          []kgo.Opt
 		confirmations int
 	}{
-		"by default":               {gap: 2},
-		"one offset":               {gap: 1, opts: []kgo.Opt{requireMarkers}},
-		"after a truncated batch":  {gap: 2, truncates: true, opts: []kgo.Opt{requireMarkers}, confirmations: 1},
-		"after a whole batch":      {gap: 2, opts: []kgo.Opt{requireMarkers}, confirmations: responses},
-		"with one slot and a wait": {gap: 2, opts: []kgo.Opt{requireMarkers, kgo.MaxConcurrentFetches(1), kgo.FetchMinBytes(10_000), rcconsumer.ReuseRecords()}, confirmations: responses},
+		"trusted":                  {gap: 2, opts: []kgo.Opt{trustList}},
+		"one offset":               {gap: 1},
+		"after a truncated batch":  {gap: 2, truncates: true, confirmations: 1},
+		"with RequireMarkers":      {gap: 2, opts: []kgo.Opt{requireMarkers}, confirmations: responses},
+		"after a whole batch":      {gap: 2, confirmations: responses},
+		"with one slot and a wait": {gap: 2, opts: []kgo.Opt{kgo.MaxConcurrentFetches(1), kgo.FetchMinBytes(10_000), rcconsumer.ReuseRecords()}, confirmations: responses},
 	} {
 		t.Run(name, func(t *testing.T) {
 			rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
@@ -205,7 +206,7 @@ func TestConfirmedResponseIsChargedOnce(t *testing.T) {
 		for p := range int32(partitions) {
 			env.Stub(p, log...)
 		}
-		c := env.Consumer(rctest.FirstPartitions(partitions), requireMarkers, kgo.FetchMaxBytes(int32(size*11/10)))
+		c := env.Consumer(rctest.FirstPartitions(partitions), kgo.FetchMaxBytes(int32(size*11/10)))
 		env.Sleep(10 * time.Second)
 
 		buffered := c.BufferedFetchRecords() * int64(size) / int64(len(want))
@@ -246,7 +247,7 @@ func TestOneJumpSkipsNothingAndStopsNothing(t *testing.T) {
 						return serve(pf.Offset)
 					}
 				})
-				c := env.Consumer(rctest.StartAt(2), requireMarkers)
+				c := env.Consumer(rctest.StartAt(2))
 				require.Equal(t, []int64{2}, rctest.Offsets(c.PollRecords(t.Context(), 1)))
 				env.Update(func() { stub.LSO = 10 })
 				require.Equal(t, []int64{5, 9}, rctest.ReadOffsets(t, c, 2))

@@ -1,6 +1,7 @@
 package rcconsumer
 
 import (
+	"cmp"
 	"slices"
 	"time"
 
@@ -39,7 +40,27 @@ func (f *fetcher) planActive(now time.Time, scope fetchsched.Scope) fetchplan.Pl
 		f.planTargets = nil
 	}
 	f.planTargets = slices.Grow(f.planTargets[:0], len(f.planParts))
-	return f.offerActive(now, f.schedule.NewPlan(scope, len(f.parked.byKey) > 0))
+	empty := f.schedule.NewPlan(scope, len(f.parked.byKey) > 0)
+	if empty.Focused() {
+		f.planParts = longestWaitsFirst(f.planParts)
+	}
+	return f.offerActive(now, empty)
+}
+
+// longestWaitsFirst keeps the partitions that wait for a marker. In the fetch order, one whose marker has just come
+// could precede those that have had no turn.
+func longestWaitsFirst(parts []*partition.State) []*partition.State {
+	since := make(map[*partition.State]time.Time)
+	for _, p := range parts {
+		if at := p.WaitingSince(); !at.IsZero() {
+			since[p] = at
+		}
+	}
+	parts = slices.DeleteFunc(parts, func(p *partition.State) bool { return since[p].IsZero() })
+	slices.SortFunc(parts, func(p, q *partition.State) int {
+		return cmp.Or(since[p].Compare(since[q]), cmp.Compare(p.Key().Partition, q.Key().Partition)) // a coarse clock has ties
+	})
+	return parts
 }
 
 // offerActive offers the partitions that planActive has collected to an empty plan.
@@ -79,10 +100,9 @@ func (f *fetcher) handleResponse(r *fetchplan.Response, result *fetchsched.Resul
 		o := p.ApplyFetch(pr)
 		result.Progressed = result.Progressed || o.Progressed
 		result.Displaced = result.Displaced || o.Displaced
-		if o.Searching {
-			result.Searched += int64(len(pr.Part.RecordBatches))
+		if o.Stalled {
+			result.StalledBytes += int64(len(pr.Part.RecordBatches))
 		}
-		result.Decided = result.Decided || (o.Progressed && o.Served)
 		result.Buffered = result.Buffered || o.Buffered
 		pinned = pinned || o.Pinned
 		if o.Outdated {

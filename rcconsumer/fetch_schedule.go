@@ -30,7 +30,6 @@ func (f *fetcher) snapshot(now time.Time) fetchsched.Snapshot {
 		Buffer: fetchsched.Buffer{
 			Responses: f.buffered.count.Load(), Bytes: f.buffered.bytes.Load(), UnpolledBytes: f.buffered.unpolledBytes.Load(),
 			LiveBytes: f.bufferedLive.bytes.Load(), AnyPaused: !c.pauses.Empty(), PartitionShare: c.partitionShare(now),
-			UndecidedRoom: c.budget.UndecidedRoom(false),
 		},
 		Changes:        f.longPolls.snapshot(),
 		ReadAhead:      f.ahead.Snapshot(now),

@@ -8,6 +8,7 @@ import (
 	"os"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -64,6 +65,9 @@ type fetcher struct {
 	ahead *aheadfetch.Reader
 	pacer pacer
 
+	refusals  monitor.SharedStreak // of look-aheads
+	outOfRoom atomic.Bool          // as of the latest step
+
 	leftOut chan struct{} // capacity 1; wakes listLeftOut
 	// waitingSince is when the fetcher began to wait without a request in flight. It is zero unless it
 	// waits, and during a wait for a busy handler or after a failure.
@@ -117,6 +121,9 @@ func (f *fetcher) Held() bool { return f.pacer.held.Load() }
 
 // Failing implements aheadfetch.Fetcher and partition.Fetcher.
 func (f *fetcher) Failing() bool { return f.failures.Load().Active() }
+
+// OutOfRoom implements partition.Fetcher.
+func (f *fetcher) OutOfRoom() bool { return f.outOfRoom.Load() }
 
 func (f *fetcher) hasPartitions() bool {
 	f.mu.Lock()
@@ -174,6 +181,7 @@ func (f *fetcher) step(ctx context.Context) fetchsched.Wait {
 	}
 
 	admission, wait := f.schedule.Admit()
+	f.outOfRoom.Store(snap.BufferFull() != "" && !wait.Until.Fixed())
 	if wait.Until.Fixed() {
 		return wait // a change must not cost the fetcher its turn at the budget
 	}
@@ -183,6 +191,9 @@ func (f *fetcher) step(ctx context.Context) fetchsched.Wait {
 	}
 
 	lease, mayEvict := f.reserve(admission)
+	if lease == nil {
+		f.outOfRoom.Store(true)
+	}
 	if live, due := f.schedule.AdmitLive(); due && lease == nil && !mayEvict {
 		admission = live
 		lease = f.c.budget.ReserveLive(f.wake, live.Bytes)
@@ -220,7 +231,13 @@ func (f *fetcher) step(ctx context.Context) fetchsched.Wait {
 
 	req := f.schedule.Shape(lease.Bytes())
 	result, err := f.send(ctx, &pl, &req, snap.Changes, lease)
-	if failed := f.schedule.Done(&req, &result); failed {
+	failed := f.schedule.Done(&req, &result)
+	if pl.ReadsUncommitted() && (failed || result.Outcome == fetchsched.Rejected) {
+		for i := range pl.Targets {
+			pl.Targets[i].Partition.FailUncommitted(&pl.Targets[i], err)
+		}
+	}
+	if failed {
 		f.handleFailure(err, &pl)
 	}
 	f.handleThrottle(result.Throttle)
@@ -332,9 +349,13 @@ func (f *fetcher) send(
 
 // receive handles a response that fits the budget, and completes its result.
 func (f *fetcher) receive(r *fetchplan.Response, result *fetchsched.Result) error {
+	f.c.markers.await()
+	if r.Plan.LookAhead() {
+		f.noteRefusal(r)
+	}
 	if err := kerr.ErrorForCode(r.ErrorCode); err != nil {
 		result.Outcome = fetchsched.Rejected
-		if f.session.Reset(err) {
+		if !r.Plan.LookAhead() && f.session.Reset(err) {
 			result.Outcome = fetchsched.SessionLost
 		}
 		return err
@@ -440,18 +461,13 @@ func (f *fetcher) handleFailure(err error, pl *fetchplan.Plan) {
 	if isUnreachable(err) {
 		f.c.monitor.RequestFailed(err)
 	}
-	if pl.ReadsUncommitted() {
-		for i := range pl.Targets {
-			pl.Targets[i].Partition.FailUncommitted(err)
-		}
-	}
 	f.fallBackToLeader()
 	err = fmt.Errorf("fetch from broker %d: %w", f.id, err)
 	if f.logLimiter.Allow(err, now) {
 		f.c.report.fetchError("", -1, err)
 	}
 	f.c.reportAuthFailure(err)
-	if broker.IsTooLarge(err) && !pl.HasSearch() {
+	if broker.IsTooLarge(err) && !pl.LookAhead() {
 		f.c.injectError("", -1, err) // a retry would fail in the same way
 	}
 }

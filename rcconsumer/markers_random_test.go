@@ -21,15 +21,15 @@ import (
 func newRandom(seed uint64) *rand.Rand { return rand.New(rand.NewPCG(seed, 1)) }
 
 // The programs of TestRandomReplicas get exactly the committed records with RequireMarkers, although each list is
-// random, and the LSO stands anywhere until they have got all records below it.
+// random, and the LSO stands anywhere until they have got all records below it. TestRandomFaultyLogs has the default.
 func TestRandomWrongLists(t *testing.T) {
 	const looksAhead = "a marker lies beyond the LSO"
 	coverage := testseed.NewCoverage(t, map[string]int{looksAhead: 15})
-	for i, seed := range testseed.Series(t, cmp.Or(*searchCases, kafkatest.ByTier[uint64](50, 150, 500))) {
+	for i, seed := range testseed.Series(t, cmp.Or(*replicaCases, kafkatest.ByTier[uint64](50, 150, 500))) {
 		t.Run(fmt.Sprint(i), func(t *testing.T) {
 			t.Parallel()
 			random, c := rand.New(rand.NewPCG(seed, 2)), coverage.NewCase()
-			sc := drawSearchCase(random)
+			sc := drawReplicaCase(random)
 			if size := sc.logs[0].BytesFrom(0); random.IntN(2) == 0 {
 				sc.logs[0] = overlapping(logUniform(random, 17_000, size), size)
 			}

@@ -14,7 +14,7 @@ import (
 	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
 
-// The tests of this file cover the timing and the sizes of requests with RequireMarkers.
+// The tests of this file cover the timing and the sizes of requests while batches wait for markers.
 
 // plainLog returns records of 20 kB. With inTxn, a transaction of one record spans all but the last 2 MB.
 func plainLog(megabytes int, inTxn bool) *batchtest.Replica {
@@ -36,7 +36,7 @@ func plainLog(megabytes int, inTxn bool) *batchtest.Replica {
 func TestDistantMarkerWaitsForNoOtherBacklog(t *testing.T) {
 	const backlogs = 3
 	// Under PrefetchBytes, the last marker can wait until polls have taken the copies that earlier ones have
-	// released. Those fit the buffer of 32 MiB.
+	// released. Those fit the 48 MiB that the process has for them.
 	const afterCopies = 17 * time.Second
 	distant, backlog := plainLog(42, true), plainLog(15, false)
 	for name, test := range map[string]struct {
@@ -93,7 +93,7 @@ func TestSlowProgramWithPrefetchBytesDownloadsNoBatchThreeTimes(t *testing.T) {
 		r := newReplicaRead(t, env, testnet.Shape{RoundTrip: time.Millisecond})
 		r.add(4, log, 0)
 		r.add(3, backlog, 0)
-		c := r.consumer(append([]kgo.Opt{requireMarkers}, kafkaGo...)...)
+		c := r.consumer(kafkaGo...)
 		for !r.done() {
 			require.Less(t, env.Elapsed(), 10*time.Minute, "stalled at %v", r.stored)
 			env.Sleep(time.Duration(len(r.poll(c, time.Second, 0))) * 10 * time.Millisecond)
@@ -107,7 +107,7 @@ func TestSlowProgramWithPrefetchBytesDownloadsOrdinaryTransactionsOnce(t *testin
 	rctest.WithEnv(t, 1, 4, func(t *testing.T, env *rctest.Env) {
 		r := newReplicaRead(t, env, testnet.Shape{RoundTrip: time.Millisecond})
 		r.add(4, log, 0)
-		c := r.consumer(append([]kgo.Opt{requireMarkers}, kafkaGo...)...)
+		c := r.consumer(kafkaGo...)
 		for !r.done() {
 			require.Less(t, env.Elapsed(), time.Minute, "stalled at %v", r.stored)
 			env.Sleep(time.Duration(len(r.poll(c, time.Second, 16))) * 10 * time.Millisecond)
@@ -124,7 +124,7 @@ func TestSlowProgramWithPrefetchBytesDownloadsLargeTransactionsOnceBesideABacklo
 		r := newReplicaRead(t, env, testnet.Shape{RoundTrip: time.Millisecond})
 		r.add(1, log, 0)
 		r.add(1, backlog, 0)
-		c := r.consumer(append([]kgo.Opt{requireMarkers}, kafkaGo...)...)
+		c := r.consumer(kafkaGo...)
 		for !r.done() {
 			require.Less(t, env.Elapsed(), time.Minute, "stalled at %v", r.stored)
 			env.Sleep(time.Duration(len(r.poll(c, time.Second, 16))) * 5 * time.Millisecond)
@@ -143,7 +143,7 @@ func TestDistantMarkersTakeNoFetchSlotFromLivePartitions(t *testing.T) {
 		r.add(4, distant, 0)
 		r.add(3, backlog, 0)
 		live := r.addLive()
-		c := r.consumer(requireMarkers, kgo.MaxConcurrentFetches(3))
+		c := r.consumer(kgo.MaxConcurrentFetches(3))
 		for env.Elapsed() < 30*time.Second {
 			records := r.poll(c, time.Second, 0)
 			live.check()
@@ -158,7 +158,7 @@ func TestRequestsForSeenBatchesAllowTheirMinimum(t *testing.T) {
 	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 		r := newReplicaRead(t, env, testnet.Shape{RoundTrip: time.Millisecond})
 		r.add(1, log, 0)
-		r.finish(r.consumer(requireMarkers, rcconsumer.BufferBytes(4<<20), kgo.FetchMinBytes(1e6), kgo.FetchMaxWait(2*time.Second)))
+		r.finish(r.consumer(rcconsumer.BufferBytes(4<<20), kgo.FetchMinBytes(1e6), kgo.FetchMaxWait(2*time.Second)))
 		for _, f := range env.FetchesSince(0) {
 			require.LessOrEqual(t, f.Req.MinBytes, min(f.Req.MaxBytes, f.Req.Topics[0].Partitions[0].PartitionMaxBytes))
 		}
@@ -181,7 +181,7 @@ func TestLongPollAtSeenBatchesKeepsAndAllowsItsMinimum(t *testing.T) {
 
 // Each of 16 overlapping transactions spans 40,000 small ones, whose outcomes do not fit the memory.
 func TestLongTransactionsOverManySmallOnesAreDownloadedTwice(t *testing.T) {
-	kafkatest.SkipIfShort(t, "moves 800 MB")
+	kafkatest.SkipIfShort(t, "moves 1.5 GB")
 	const long, span = 16, 40_000
 	for name, test := range map[string]struct {
 		valueBytes, partitions int
@@ -208,9 +208,14 @@ func TestLongTransactionsOverManySmallOnesAreDownloadedTwice(t *testing.T) {
 			rctest.WithEnv(t, 1, int32(test.partitions), func(t *testing.T, env *rctest.Env) {
 				r := newReplicaRead(t, env, testnet.Shape{RoundTrip: time.Millisecond})
 				r.add(test.partitions, log, 0)
-				r.finish(r.consumer(requireMarkers, rcconsumer.BufferBytes(test.buffer)))
-				t.Logf("%.2f downloads", r.downloads())
-				require.Less(t, r.downloads(), 2.2)
+				for i, opt := range []kgo.Opt{kgo.WithHooks(), requireMarkers} {
+					before := r.downloads()
+					for p := range r.stored {
+						r.stored[p] = 0
+					}
+					r.finish(r.consumer(opt, rcconsumer.BufferBytes(test.buffer)))
+					require.Less(t, r.downloads()-before, 2.2, "option %d", i)
+				}
 			})
 		})
 	}

@@ -20,9 +20,9 @@ import (
 	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
 
-// The tests of this file cover RequireMarkers.
+// The tests of this file cover the wait for markers, and RequireMarkers. markers_limit_test.go has the default's limits.
 
-var requireMarkers = rcconsumer.RequireMarkers()
+var requireMarkers, trustList = rcconsumer.RequireMarkers(), rcconsumer.TrustAbortedList()
 
 func recordOf(offset, producer int64) batchtest.Batch {
 	return batchtest.Data(offset, offset).Txn(producer)
@@ -38,10 +38,10 @@ func TestRequireMarkersNeedsReadCommitted(t *testing.T) {
 	require.ErrorContains(t, err, "RequireMarkers")
 }
 
-func TestRequireMarkersChangesNoRequestWithoutTransactions(t *testing.T) {
+func TestWaitChangesNoRequestWithoutTransactions(t *testing.T) {
 	t.Parallel()
 	var requests [2][]kmsg.FetchRequest
-	for i, opt := range []kgo.Opt{kgo.WithHooks(), requireMarkers} {
+	for i, opt := range []kgo.Opt{trustList, kgo.WithHooks()} {
 		rctest.WithSerialEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 			env.Stub(0, rctest.BatchesOf(100, 10, 1000, batchtest.None)...)
 			link := env.NewLink()
@@ -67,7 +67,7 @@ func TestLookAheadTakesOneRoundTripBesideIdlePartitions(t *testing.T) {
 		endSecond(true)
 		link := env.NewLink()
 		link.SetShape(testnet.Shape{RoundTrip: 20 * time.Millisecond})
-		c := env.Consumer(rctest.FirstPartitions(rctest.SessionPartitions), requireMarkers, link.Option(), kgo.FetchMaxWait(5*time.Second))
+		c := env.Consumer(rctest.FirstPartitions(rctest.SessionPartitions), link.Option(), kgo.FetchMaxWait(5*time.Second))
 		rctest.RequireEmptyPoll(t, c, 17*time.Second)
 		before := env.FetchCount()
 		endFirst(false)
@@ -91,7 +91,7 @@ func TestLookAheadGoesToTheReplicaOfTheBatch(t *testing.T) {
 		require.NoError(t, env.MoveTopicPartition(rctest.Topic, 0, rctest.Leader))
 		stub := rctest.StubPreferredReplica(env, rctest.Follower, beyondLSO, nil)
 		env.Update(func() { stub.LSO = 3 })
-		require.Equal(t, []int64{1, 2}, rctest.ReadOffsets(t, env.Consumer(rctest.StartAt(0), requireMarkers, kgo.Rack(rctest.Rack)), 2))
+		require.Equal(t, []int64{1, 2}, rctest.ReadOffsets(t, env.Consumer(rctest.StartAt(0), kgo.Rack(rctest.Rack)), 2))
 		require.True(t, slices.ContainsFunc(env.FetchesAt(stub, rctest.Follower), isLookAhead))
 		require.False(t, slices.ContainsFunc(env.FetchesAt(stub, rctest.Leader), isLookAhead))
 	})
@@ -119,7 +119,7 @@ func TestReplicaRecheckLetsASlowTransactionThrough(t *testing.T) {
 func TestFetchByNameMixesNoMarkersOfARecreatedTopic(t *testing.T) {
 	committed := batchtest.Log{recordOf(0, 7), batchtest.Commit(1, 7), batchtest.Data(2, 2)}
 	aborted := batchtest.Log{recordOf(0, 7), batchtest.Abort(1, 7), batchtest.Data(2, 2)}
-	byName := []kgo.Opt{rctest.StartAt(0), requireMarkers, kgo.MaxVersions(kversion.V2_8_0())}
+	byName := []kgo.Opt{rctest.StartAt(0), kgo.MaxVersions(kversion.V2_8_0())}
 	t.Run("an old marker and a new batch", func(t *testing.T) {
 		rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 			stub := env.Stub(0, committed...)
@@ -173,7 +173,7 @@ func TestRedirectWithRecordsSkipsNoWaitingBatch(t *testing.T) {
 				return p
 			}
 		})
-		require.Equal(t, []int64{0, 2}, rctest.ReadOffsets(t, env.Consumer(rctest.StartAt(0), requireMarkers, kgo.Rack(rctest.Rack)), 2))
+		require.Equal(t, []int64{0, 2}, rctest.ReadOffsets(t, env.Consumer(rctest.StartAt(0), kgo.Rack(rctest.Rack)), 2))
 	})
 }
 
@@ -345,8 +345,8 @@ func TestTransactionsBeyondTheBufferAreDownloadedTwice(t *testing.T) {
 				r := newReplicaRead(t, env, testnet.Shape{RoundTrip: 5 * time.Millisecond, Window: 1 << 20})
 				r.add(test.partitions, test.log, 0)
 				live := r.addLive()
-				sc := searchCase{Program: test.program, Partitions: test.partitions}
-				step := sc.program(r, newRandom(1), append([]kgo.Opt{requireMarkers}, test.opts...))
+				sc := replicaCase{Program: test.program, Partitions: test.partitions}
+				step := sc.program(r, newRandom(1), test.opts)
 				for n := 0; !r.done(); n++ {
 					require.Less(t, env.Elapsed(), 10*time.Minute, "stalled at %v", r.stored)
 					step(n)

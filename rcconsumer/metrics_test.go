@@ -20,7 +20,7 @@ func TestMetricsCountAnomaliesByKind(t *testing.T) {
 				stub := env.Stub(0, test.log...)
 				stub.Aborted = test.aborted
 				stub.MaxBatches = test.maxBatches
-				c := env.Consumer()
+				c := env.Consumer(test.option())
 				want := c.Metrics().Anomalies
 				require.Contains(t, want, test.anomaly.Kind)
 				want[test.anomaly.Kind] = 1

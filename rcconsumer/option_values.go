@@ -96,6 +96,8 @@ func (c *config) ownValue(name string) (v any, ok bool) {
 		return c.replicaFetchBytes, true
 	case "RequireMarkers":
 		return c.requireMarkers, true
+	case "TrustAbortedList":
+		return c.trustAbortedList, true
 	case "OnAnomalyDo":
 		return c.anomalyPolicy, true
 	case "CommitThroughMarkers":

@@ -332,11 +332,11 @@ func drawFenced(r *rand.Rand, logBytes int) (log *batchtest.Replica, lsos []int6
 func TestRandomLogsWithFences(t *testing.T) {
 	const peeks = "a fence precedes the LSO"
 	coverage := testseed.NewCoverage(t, map[string]int{peeks: 10})
-	for i, seed := range testseed.Series(t, cmp.Or(*searchCases, kafkatest.ByTier[uint64](20, 60, 500))) {
+	for i, seed := range testseed.Series(t, cmp.Or(*replicaCases, kafkatest.ByTier[uint64](20, 60, 500))) {
 		t.Run(fmt.Sprint(i), func(t *testing.T) {
 			t.Parallel()
 			random, c := rand.New(rand.NewPCG(seed, 4)), coverage.NewCase()
-			sc := drawSearchCase(random)
+			sc := drawReplicaCase(random)
 			log, lsos := drawFenced(random, sc.logs[0].BytesFrom(0)/4)
 			opts := append(sc.options(), []kgo.Opt{requireMarkers, kgo.WithHooks()}[random.IntN(2)])
 			t.Logf("%+v", sc)

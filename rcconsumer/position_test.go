@@ -52,7 +52,7 @@ func TestPositionSkipsInvisibleOffsets(t *testing.T) {
 					return rctest.Position(c).Next == test.next
 				})
 				require.True(t, rctest.Position(c).CaughtUp())
-				require.LessOrEqual(t, env.FetchCount(), 2)
+				require.LessOrEqual(t, env.FetchCount(), 3, "the records, the confirmation of a gap, and a long poll")
 				rctest.RequireEmptyPoll(t, c, 2*time.Second)
 			})
 		})

@@ -32,9 +32,10 @@
 // Settings:
 //
 //   - A Fetch requests the lesser of MaxBytes and 1 MiB for each partition.
-//     It can get more: one larger batch, or the records that the search for an omitted
-//     transaction needs. With a MaxBytes of 1 MB (the default) or more, a backlog is
-//     read over extra connections; see [rcconsumer.ReadAheadConnections].
+//     It can get one larger batch. Records wait in memory for their transaction's marker, in
+//     up to 48 MiB for all readers of the process, and 1 MiB more for each. With a
+//     MaxBytes of 1 MB (the default) or more, a backlog is read over
+//     extra connections; see [rcconsumer.ReadAheadConnections].
 //   - MaxWait is limited to between 10 ms and 5 s, and PartitionWatchInterval to
 //     between 10 ms and 1 h. SessionTimeout and RebalanceTimeout are at least 100
 //     ms, and HeartbeatInterval is at most SessionTimeout.

@@ -1,6 +1,9 @@
 package pass
 
 import (
+	"cmp"
+	"slices"
+
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"example.com/readcommitted/abortset"
@@ -27,6 +30,30 @@ func (s *scratch) filterAborted(list []kmsg.FetchResponseTopicPartitionAbortedTr
 			s.list = append(s.list, abortset.AbortedTransaction{ProducerID: a.ProducerID, FirstOffset: a.FirstOffset})
 		}
 	}
+}
+
+// appendDuplicates follows listed. It reports each entry that the list has more than once.
+func (s *scratch) appendDuplicates(anomalies []Anomaly) []Anomaly {
+	slices.SortFunc(s.list, func(a, b abortset.AbortedTransaction) int {
+		return cmp.Or(cmp.Compare(a.FirstOffset, b.FirstOffset), cmp.Compare(a.ProducerID, b.ProducerID))
+	})
+	for i := 1; i < len(s.list); i++ {
+		if a := s.list[i]; a == s.list[i-1] && (i == 1 || a != s.list[i-2]) {
+			anomalies = append(anomalies, Anomaly{Kind: abortset.Duplicate, ProducerID: a.ProducerID, Offset: a.FirstOffset, FirstOffset: a.FirstOffset, Batch: -1})
+		}
+	}
+	return anomalies
+}
+
+// listed returns the batches in s with the verdicts of the list alone.
+func (s *scratch) listed(records []byte, list []kmsg.FetchResponseTopicPartitionAbortedTransaction) scannedBatches {
+	s.filterAborted(list)
+	s.set.Reset(s.list)
+	s.listVerdicts = s.listVerdicts[:0]
+	for _, h := range s.headers {
+		s.listVerdicts = append(s.listVerdicts, s.set.Judge(h))
+	}
+	return scannedBatches{records: records, batches: s.batches, headers: s.headers, verdicts: s.listVerdicts}
 }
 
 // producerFilter is a Bloom filter of producer IDs with one hash function. It

@@ -30,17 +30,21 @@ type openTxn struct {
 	epoch                 int16
 }
 
+// open yields the open transactions.
+func (l *txnLedger) open(yield func(openTxn) bool) {
+	for id, p := range l.producers {
+		if p.hasOpen && !yield(openTxn{producer: id, first: p.first, last: p.last, epoch: p.epoch}) {
+			return
+		}
+	}
+}
+
 // maxBookmarks allows for going back again before a bookmark is reached, as with nested transactions or a seek.
 const maxBookmarks = 4
 
 // addBookmark precedes a restart at a lower offset.
 func (l *txnLedger) addBookmark() {
-	b := bookmark{seen: l.seen, gapEnd: l.gapEnd}
-	for id, p := range l.producers {
-		if p.hasOpen {
-			b.open = append(b.open, openTxn{producer: id, first: p.first, last: p.last, epoch: p.epoch})
-		}
-	}
+	b := bookmark{seen: l.seen, gapEnd: l.gapEnd, open: slices.Collect(l.open)}
 	if len(b.open) == 0 {
 		return
 	}
@@ -96,17 +100,21 @@ func (l *txnLedger) gapFollows(h *abortset.Batch) bool {
 }
 
 // firstOpenAhead returns the lowest offset of a transaction that a read beyond offset has left open, and whether
-// an offset gap follows it.
-func (l *txnLedger) firstOpenAhead(offset int64) (first int64, beforeGap, found bool) {
+// an offset gap follows it. Only those count that may wait.
+func (l *txnLedger) firstOpenAhead(offset int64, mayWait func(openTxn) bool) (first int64, beforeGap, found bool) {
 	if offset < l.seen {
-		first = l.firstOpen()
-		beforeGap = first < l.gapEnd
-		found = first < l.seen
+		for t := range l.open {
+			if (!found || t.first < first) && mayWait(t) {
+				first = t.first
+				beforeGap = first < l.gapEnd
+				found = true
+			}
+		}
 	}
 
 	for _, b := range l.bookmarks {
 		for _, t := range b.open {
-			if offset < b.seen && (!found || t.first <= first) {
+			if offset < b.seen && (!found || t.first <= first) && mayWait(t) {
 				first = t.first
 				beforeGap = first < b.gapEnd
 				found = true

@@ -3,7 +3,7 @@ package pass
 import (
 	"errors"
 	"fmt"
-	"slices"
+	"time"
 	"unsafe"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -34,6 +34,8 @@ import (
 //
 // Any single response can be wrong. So a gap at its start must be confirmed (see gaps.go), and a batch is
 // undecidable only if a second read finds it so again.
+//
+// This file chooses the next request, wait_verdicts.go decides batches, and wait_limit.go measures a limited wait.
 
 // waitState says where the next response of a MarkerWait begins.
 type waitState uint8
@@ -48,10 +50,12 @@ const (
 	skimming
 	// lookingAhead does the same at read_uncommitted, which reaches the high watermark.
 	lookingAhead
+	// listing skims again where only a look-ahead has read, because a limited wait needs the lists of those offsets.
+	listing
 )
 
-// MarkerWait decides the batches of one partition by their markers alone. Pass it to each scan in
-// Options.Wait. The zero value has read nothing. It is not safe for concurrent use.
+// MarkerWait decides the batches of one partition by their markers. Pass it to each scan in Options.Wait. The zero
+// value has read nothing, and has no limit. It is not safe for concurrent use.
 type MarkerWait struct {
 	state waitState
 	// head is the first undecided batch, unless nothing waits.
@@ -60,35 +64,58 @@ type MarkerWait struct {
 	waiting []scannedBatches
 	// copyBytes is the memory of waiting.
 	copyBytes int
+	// copying is set if the latest batches that could wait have found room, so that more may follow them.
+	copying bool
 	// decidedLittle is set if the latest response has decided less than half as many bytes as it had.
 	decidedLittle bool
 
+	limit    *waitLimit // nil if only markers decide
+	listFrom int64      // the fetch offset in state listing
+
+	// in describes the latest response. Its Replica is the one whose log the next four fields describe.
+	in     WaitInput
 	ledger txnLedger
 	gaps   gapCheck
 	// doubted is a batch that one read has found undecidable, or nil.
 	doubted *Undecidable
-	replica int32 // whose log these three describe
+	// emptyTail has the last offsets below an LSO, if they are known to have no batch.
+	emptyTail gap
 
-	// byName is set if the latest Fetch had no topic ID, so its response may be from a recreated topic.
-	byName bool
 	// newFrom is the lowest offset that no response before the latest had shown.
 	newFrom int64
-	// rereadTo follows the markers that have been read again because of byName. They are trusted from then on.
+	// rereadTo follows the markers that have been read again because of WaitInput.ByName. They are trusted from then on.
 	rereadTo int64
 
-	// misses counts the look-aheads that found no marker for head, while the decided offset was missedFrom.
+	// Without a limit, misses counts the look-aheads that found no marker for head, while the decided offset was missedFrom.
 	misses     int
 	missedFrom int64
 }
 
+// NewLimitedWait returns a wait in which the lists decide a transaction whose marker is far away or missing.
+// replicaFetchBytes is as in [abortset.Doubt].
+func NewLimitedWait(replicaFetchBytes int) *MarkerWait {
+	return &MarkerWait{limit: &waitLimit{replicaFetchBytes: int64(replicaFetchBytes)}}
+}
+
 // WaitInput describes a response to a MarkerWait.
 type WaitInput struct {
-	Replica                         int32
-	ByName                          bool // the request had no topic ID
+	Replica int32
+	// ByName is set if the request had no topic ID, so that the response may be from a recreated topic.
+	ByName                          bool
 	LastStableOffset, HighWatermark int64
 
 	Position int64 // a seek or an eviction is unlikely to go below it
 	Room     int   // the bytes by which the wait may grow
+	WaitConditions
+}
+
+// WaitConditions is the input that can change without a response.
+type WaitConditions struct {
+	NoLookAhead bool // the next request must be at read_committed
+
+	// Only for a limited wait:
+	HidesMarkers bool   // the broker may serve no markers, or remove them at any time
+	Earlier      Waited // counts towards the limit of that batch
 }
 
 // WaitResult is the effect of a response on a MarkerWait.
@@ -101,25 +128,10 @@ type WaitResult struct {
 	Misses int
 	// Undecidable is the batch at Result.Next, if the log cannot show its outcome.
 	Undecidable *Undecidable
+	// Unconfirmed is the first batch that the lists have decided because its marker is missing, or nil.
+	Unconfirmed *Undecidable
 
 	reread bool // the batch at Result.Next and its marker must both be read again
-}
-
-// Undecidable is a batch whose marker may be lost.
-type Undecidable struct {
-	abortset.Batch
-	Reason string
-	// NeverWritten is set if the log has no place for the marker, so that no replica has it.
-	NeverWritten bool
-}
-
-// withoutMarker describes a batch of a transaction that has ended as markerGone.
-func withoutMarker(h *abortset.Batch, t *txn) *Undecidable {
-	if t.evidence == OtherEpoch {
-		return &Undecidable{Batch: *h, NeverWritten: true, Reason: fmt.Sprintf(
-			"the batch has producer epoch %d, and the producer's data of another epoch follows at offset %d, with no marker and no gap in between", h.ProducerEpoch, t.end)}
-	}
-	return &Undecidable{Batch: *h, Reason: fmt.Sprintf("the producer's batch at offset %d shows that the transaction has ended, but its marker is gone", t.end)}
 }
 
 const (
@@ -146,6 +158,8 @@ func (w *MarkerWait) FetchOffset(decided int64) int64 {
 		return decided
 	case buffering:
 		return w.waiting[len(w.waiting)-1].end()
+	case listing:
+		return w.listFrom
 	default:
 		return w.ledger.seen
 	}
@@ -155,7 +169,11 @@ func (w *MarkerWait) FetchOffset(decided int64) int64 {
 // The response must have been requested after the previous one had arrived. ConfirmStart returns the response to
 // scan, which may be a copy of the previous one. If it returns nil, the same offset must be fetched again.
 func (w *MarkerWait) ConfirmStart(decided int64, in *WaitInput, part *kmsg.FetchResponseTopicPartition) *kmsg.FetchResponseTopicPartition {
-	w.useReplica(in.Replica)
+	w.use(in)
+	if in.HidesMarkers && w.ConfirmationBytes() == 0 {
+		// Such a broker has a gap for each transaction, and not Kafka's cleaner.
+		return part
+	}
 	return w.gaps.confirm(w.FetchOffset(decided), part, in.Room)
 }
 
@@ -171,16 +189,16 @@ func (w *MarkerWait) ConfirmationBytes() int {
 // UsefulBytes limits a request for batches that were seen before, or returns 0. Those of an open transaction need
 // room, or they would be downloaded a third time. size estimates the bytes of a number of offsets.
 func (w *MarkerWait) UsefulBytes(decided int64, size func(offsets int64) int64, room func() int64) int64 {
-	if w.state == skimming || w.state == lookingAhead {
+	if w.state != nothingWaits && w.state != buffering {
 		// A skim keeps no batches, so a limit would only add requests.
 		return 0
 	}
 
 	offset := w.FetchOffset(decided)
-	switch open, beforeGap, found := w.ledger.firstOpenAhead(offset); {
+	switch open, beforeGap, found := w.ledger.firstOpenAhead(offset, w.mayWait); {
 	case !found:
 		return 0
-	case beforeGap:
+	case beforeGap && !w.in.HidesMarkers:
 		// Batches before an offset gap are read again after their marker in any case, so room does not help.
 		return 1 + size(max(0, open-offset))
 	default:
@@ -188,9 +206,19 @@ func (w *MarkerWait) UsefulBytes(decided int64, size func(offsets int64) int64, 
 	}
 }
 
+// mayWait reports whether the batches of an open transaction may still have to wait.
+func (w *MarkerWait) mayWait(open openTxn) bool {
+	if w.limit == nil {
+		return true
+	}
+	h := abortset.Batch{ProducerID: open.producer, BaseOffset: open.last, LastOffset: open.last}
+	t := w.limit.find(&h)
+	return t == nil || !w.limitReached(&h, t)
+}
+
 // Bytes returns the memory of the waiting batches and the outcomes.
 func (w *MarkerWait) Bytes() int {
-	return w.copyBytes + w.ledger.bytes + w.ledger.bookmarkBytes() + w.gaps.bytes()
+	return w.copyBytes + w.ledger.bytes + w.ledger.bookmarkBytes() + w.gaps.bytes() + w.limit.bytes()
 }
 
 // Missing returns the batch after the decided offset, if it has no marker up to the end of the log.
@@ -203,25 +231,72 @@ func (w *MarkerWait) Drop() {
 	w.state = nothingWaits
 	w.waiting = nil
 	w.copyBytes = 0
+	w.copying = false
 	w.gaps.dropCopy()
 }
 
+// Forget drops the waiting batches and all outcomes, because the log may have changed from the decided offset on.
+func (w *MarkerWait) Forget(decided int64) {
+	*w = MarkerWait{limit: w.limit}
+	if w.limit != nil {
+		w.limit.restart(decided)
+	}
+}
+
+// DroppedByList reports whether the lists alone have dropped a batch, and their verdict would apply again.
+func (w *MarkerWait) DroppedByList() bool {
+	if w == nil || w.limit == nil {
+		return false
+	}
+	for t := range w.limit.all {
+		if t.decided && t.abortedTo > 0 {
+			return true
+		}
+	}
+	return false
+}
+
+// Limited reports whether the lists can decide a batch. It is false for nil.
+func (w *MarkerWait) Limited() bool { return w != nil && w.limit != nil }
+
+// Elapse adds to the time of a limited wait that is pending, and returns that of its first batch. Call Settle next.
+func (w *MarkerWait) Elapse(d time.Duration) Waited {
+	t := w.await(&w.head)
+	w.limit.clock += d
+	return Waited{ProducerID: w.head.ProducerID, LastOffset: w.head.LastOffset, For: w.limit.clock - t.began}
+}
+
+// GiveUp ends a limited wait that is pending, because no response gets beyond its fetch offset. Call Settle next.
+func (w *MarkerWait) GiveUp(decided int64) { w.limit.trustedBelow = w.FetchOffset(decided) }
+
+// Expire is like GiveUp, but a transaction whose lists may be incomplete still waits.
+func (w *MarkerWait) Expire() {
+	for t := range w.limit.all {
+		t.began = w.limit.clock - 2*MaxWaitTime
+	}
+}
+
 // Empty applies a response without records that was at the end of the readable log. It returns WaitResult.Misses.
-func (w *MarkerWait) Empty(decided, position int64) (misses int) {
+// Call Settle next.
+func (w *MarkerWait) Empty(decided int64, in *WaitInput) (misses int) {
+	w.use(in)
 	w.gaps.dropCopy() // the next request may be at another isolation level
-	switch w.state {
-	case nothingWaits:
+	switch {
+	case w.state == nothingWaits:
 		// An idle partition has no scan to clean up. Missing would keep reporting a batch that compaction has removed,
 		// and the outcomes would keep their memory.
 		w.misses = 0
-		w.ledger.trim(position, maxLedgerBytes, &w.head)
-		w.gaps.trim(position)
-	case buffering, skimming:
-		// The marker is not below the LSO. At read_committed, the wait would last as long as any open transaction.
-		w.state = lookingAhead
-	case lookingAhead:
+		w.trim(maxLedgerBytes)
+		return 0
+	case w.state != lookingAhead:
+		w.emptyTail = gap{w.FetchOffset(decided), in.LastStableOffset}
+	case w.limit == nil:
 		return w.miss(decided)
 	}
+	if w.limit != nil {
+		w.limit.observeEnd(in.HighWatermark)
+	}
+	w.readOn()
 	return 0
 }
 
@@ -240,16 +315,30 @@ func (w *MarkerWait) miss(decided int64) (misses int) {
 // scan applies a response whose headers are in s.
 func (w *MarkerWait) scan(s *scratch, o *Options, records []byte, list []kmsg.FetchResponseTopicPartitionAbortedTransaction, res *Result) {
 	fetchOffset, lookedAhead := w.FetchOffset(o.Offset), w.LooksAhead()
+	w.use(&o.Input)
+	// No read passes an unusable batch. Its error must follow all records before it, or an application that seeks past
+	// it would lose them. Beyond the LSO it is no obstacle yet, and the marker may still come before it.
+	givesUp := res.Err != nil && w.limit != nil && !lookedAhead
+
 	response := s.listed(records, list)
 	_, response = response.split(s.firstFrom(fetchOffset))
 	if len(response.headers) == 0 {
-		res.Err = w.explain(res.Err)
+		if givesUp && w.Pending() {
+			w.GiveUp(o.Offset)
+			w.settle(o, res)
+			res.Wait.Advanced = true
+		}
+		w.finishError(fetchOffset, res)
 		return
 	}
-	w.observe(&response, fetchOffset, &o.Input)
-	w.gaps.trim(o.Input.Position)
+
+	view := listedResponse{batches: response, from: fetchOffset, stable: !lookedAhead, headers: s.headers, list: list}
+	w.observe(&view)
 	if res.Err == nil {
 		w.gaps.learnFromTruncated(response.end(), records[s.bytes:])
+	}
+	if givesUp {
+		w.limit.trustedBelow = response.end()
 	}
 
 	// A response to a skim or a look-ahead gives only outcomes. Returning its batches would skip the records between
@@ -258,11 +347,54 @@ func (w *MarkerWait) scan(s *scratch, o *Options, records []byte, list []kmsg.Fe
 	var tail scannedBatches
 	if keeps {
 		tail = response
+		res.Anomalies = s.appendDuplicates(res.Anomalies)
 	}
 	tailStart := tail.start
-	waits := w.decide(o, &tail, res)
+	waits := w.decide(o, &tail, &view, res)
 	w.decidedLittle = res.Wait.Released+(tail.start-tailStart) < response.size()/2
+	w.finishDecision(res)
 
+	room := o.Input.Room + w.ledger.bytes
+	w.trim(min(max(room, minLedgerBytes), maxLedgerBytes))
+	room -= w.ledger.bytes
+	if waits && (!keeps || w.hold(&tail, room, tail.start-response.start)) {
+		w.readOn()
+	} else {
+		// Any copies that remain cannot be decided as they are, so the next Fetch must begin at res.Next.
+		w.Drop()
+	}
+
+	if w.limit == nil && lookedAhead && w.Pending() && w.ledger.seen >= o.Input.HighWatermark {
+		// While other producers write, no look-ahead is empty, so Empty never counts a miss. Without one, the
+		// look-aheads would not back off, Missing would report nothing, and head would not be read again.
+		res.Wait.Misses = w.miss(res.Next)
+	}
+
+	res.Wait.Advanced = true
+	res.Wait.LeftUndecided = res.Next < response.end()
+	res.Wait.Jumped = w.FetchOffset(res.Next) != response.end() || w.LooksAhead()
+	w.finishError(response.end(), res)
+}
+
+// settle decides what it can without a response, for a wait that is pending.
+func (w *MarkerWait) settle(o *Options, res *Result) {
+	waits := w.decide(o, new(scannedBatches), nil, res)
+	w.finishDecision(res)
+	switch {
+	case !waits:
+		w.Drop()
+	case res.Wait.Released > 0, w.state == lookingAhead:
+		// Otherwise the request in flight stays. Starting a look-ahead here would cancel a long poll.
+		before := w.state
+		w.readOn()
+		if w.state != before {
+			w.gaps.dropCopy()
+		}
+	}
+}
+
+// finishDecision follows decide.
+func (w *MarkerWait) finishDecision(res *Result) {
 	w.requireSecondRead(res)
 	if res.Wait.reread {
 		// Any outcome may be from a deleted topic or a wrong response, and would decide the second read too.
@@ -273,230 +405,116 @@ func (w *MarkerWait) scan(s *scratch, o *Options, records []byte, list []kmsg.Fe
 		w.misses = 0
 	}
 
-	room := o.Input.Room + w.ledger.bytes
-	w.ledger.trim(o.Input.Position, min(max(room, minLedgerBytes), maxLedgerBytes), &w.head)
+	// After a seek back, the log may have been repaired, and no second read has been made.
+	if l := w.limit; l != nil && res.Next >= l.trustedBelow {
+		l.trustedBelow = 0
+	}
+	if l := w.limit; l != nil && res.Next >= l.reread.end {
+		l.reread = gap{}
+	}
+}
 
-	switch {
-	case !waits:
-		// Any copies that remain cannot be decided as they are, so the next Fetch must begin at res.Next.
-		w.Drop()
-	case keeps:
-		room -= w.ledger.bytes
-		w.state = w.hold(&tail, room, tail.start-response.start, response.end() >= o.Input.LastStableOffset)
-	default:
-		w.state = skimming
+// trim frees what is known of the offsets below the position.
+func (w *MarkerWait) trim(ledgerBytes int) {
+	w.ledger.trim(w.in.Position, ledgerBytes, &w.head)
+	w.gaps.trim(w.in.Position)
+	if w.limit != nil {
+		w.limit.trim(w.in.Position, w.ledger.seen)
+	}
+}
+
+// use precedes any use of a response.
+func (w *MarkerWait) use(in *WaitInput) {
+	if w.in.Replica != in.Replica {
+		// The new replica may have records and markers in the offset gaps of the old one, so the outcomes across gaps are
+		// forgotten. If that happened at every response, batches before a gap would never be decided.
+		w.ledger.changeReplica()
+		w.gaps = gapCheck{}
+		w.doubted = nil
+		w.emptyTail = gap{}
+	}
+	w.in = *in
+}
+
+// listedResponse is a response with records, and its list.
+type listedResponse struct {
+	batches scannedBatches   // those that reach from
+	from    int64            // its fetch offset
+	stable  bool             // it is at read_committed, and so has a list
+	headers []abortset.Batch // of all its batches
+	list    []kmsg.FetchResponseTopicPartitionAbortedTransaction
+}
+
+// observe adds a response to the ledger and the limit.
+func (w *MarkerWait) observe(r *listedResponse) {
+	if r.from > w.ledger.seen {
+		// A seek has skipped offsets, which may have the markers of the open transactions. Those would be matched with
+		// later markers, and a seek back could find a healthy log undecidable.
+		w.ledger.restart(r.from)
 	}
 
-	if w.state == skimming {
+	w.newFrom = w.ledger.seen
+	w.ledger.observe(&r.batches)
+	if w.limit != nil {
+		w.limit.observeBatches(r, &w.ledger)
+		w.limit.observeEnd(w.in.HighWatermark)
+		w.limit.observeList(r, !w.in.HidesMarkers)
+	}
+}
+
+// hasStableRecords reports whether a Fetch at read_committed should return records from an offset on.
+func (w *MarkerWait) hasStableRecords(offset int64) bool {
+	lso := w.in.LastStableOffset
+	return offset < lso && (offset < w.emptyTail.first || w.emptyTail.end < lso)
+}
+
+// mayLookAhead reports whether a look-ahead could find the marker of a limited wait.
+func (w *MarkerWait) mayLookAhead(t *txnWait) bool {
+	return !w.in.NoLookAhead && !w.in.HidesMarkers && (!t.unmarked || w.ledger.seen < w.in.HighWatermark)
+}
+
+// readOn chooses the state in which head waits.
+func (w *MarkerWait) readOn() {
+	// After a miss, the batches that buffering would download again are known to have no marker.
+	w.state = skimming
+	if w.copying && len(w.waiting) > 0 && w.misses == 0 {
+		w.state = buffering
+	}
+	if w.state == skimming || !w.hasStableRecords(w.FetchOffset(0)) {
 		// Otherwise the same offsets would be skimmed once for each overlapping transaction. This may reach the LSO, so
 		// it precedes that check.
 		w.ledger.skipAhead(&w.head)
 	}
-	if w.state == skimming && w.ledger.seen >= o.Input.LastStableOffset {
-		// A Fetch at read_committed would return nothing, and only after its max wait.
+
+	next, mayLookAhead := w.FetchOffset(0), !w.in.NoLookAhead
+	if w.limit != nil {
+		t := w.await(&w.head)
+		if w.needsLists(t) && t.listedTo < next {
+			w.state = listing
+			w.listFrom = t.listedTo
+			return
+		}
+		mayLookAhead = w.mayLookAhead(t)
+	}
+	if mayLookAhead && !w.hasStableRecords(next) {
+		// At read_committed, the wait would last as long as any open transaction.
 		w.state = lookingAhead
 	}
-
-	if lookedAhead && w.Pending() && w.ledger.seen >= o.Input.HighWatermark {
-		// While other producers write, no look-ahead is empty, so Empty never counts a miss. Without one, the
-		// look-aheads would not back off, Missing would report nothing, and head would not be read again.
-		res.Wait.Misses = w.miss(res.Next)
-	}
-
-	continues := w.FetchOffset(res.Next) == response.end()
-	res.Wait.Advanced = true
-	res.Wait.LeftUndecided = res.Next < response.end()
-	res.Wait.Jumped = !continues || w.LooksAhead()
-
-	res.Err = w.explain(res.Err)
-	if !continues {
-		// The next Fetch does not begin at the unusable batch, so records before it may be unreturned. An application
-		// that seeks past the error would lose them. A later response has the error again.
-		res.Err = nil
-	}
 }
 
-// requireSecondRead withholds the first finding that a batch is undecidable. A list that races with the cleaner can
-// omit a transaction once, and a stop would then offer a seek past the batch of a healthy log.
-func (w *MarkerWait) requireSecondRead(res *Result) {
-	if w.doubted != nil && res.Next > w.doubted.LastOffset {
-		// It has been decided after all, so the finding must not count after a seek back.
-		w.doubted = nil
-	}
-
-	found := res.Wait.Undecidable
-	if found == nil || (w.doubted != nil && w.doubted.BaseOffset <= found.LastOffset && found.BaseOffset <= w.doubted.LastOffset) {
-		return
-	}
-	w.doubted = found
-	res.Wait.Undecidable = nil
-	res.Wait.reread = true
-}
-
-// useReplica precedes any use of a response.
-func (w *MarkerWait) useReplica(replica int32) {
-	if w.replica == replica {
-		return
-	}
-	// The new replica may have records and markers in the offset gaps of the old one, so the outcomes across gaps are
-	// forgotten. If that happened at every response, batches before a gap would never be decided.
-	w.replica = replica
-	w.ledger.changeReplica()
-	w.gaps = gapCheck{}
-	w.doubted = nil
-}
-
-// observe adds a response to the ledger.
-func (w *MarkerWait) observe(response *scannedBatches, fetchOffset int64, in *WaitInput) {
-	w.useReplica(in.Replica)
-	if fetchOffset > w.ledger.seen {
-		// A seek has skipped offsets, which may have the markers of the open transactions. Those would be matched with
-		// later markers, and a seek back could find a healthy log undecidable.
-		w.ledger.restart(fetchOffset)
-	}
-
-	w.byName = in.ByName
-	w.newFrom = w.ledger.seen
-	w.ledger.observe(response)
-}
-
-// decide moves the leading batches whose outcomes are known to res: first from w.waiting, and then from fresh,
-// which is of this response. It reports whether w.head must wait for its marker.
-func (w *MarkerWait) decide(o *Options, fresh *scannedBatches, res *Result) (waits bool) {
-	if len(w.waiting) == 0 && len(fresh.headers) == 0 {
-		// head had no room for a copy. The loop would find nothing undecided and end the skim, so the same batches
-		// would be fetched forever.
-		_, waits = w.ledger.find(&w.head)
-		return waits
-	}
-
-	for {
-		// The waiting batches have the lower offsets. res.Next must not pass them, or their records are lost.
-		sb := fresh
-		if len(w.waiting) > 0 {
-			sb = &w.waiting[0]
-		}
-
-		var decided scannedBatches
-		decided, *sb = sb.split(w.judge(sb, sb == fresh, res))
-		decided.appendTo(o, res)
-		if sb != fresh {
-			res.Wait.Released += sb.start - decided.start
-		}
-
-		switch {
-		case len(sb.headers) > 0:
-			w.head = sb.headers[0]
-			if !sb.batches[0].baseUnknown {
-				// A second read of head begins in this gap.
-				w.gaps.learn(gap{res.Next, w.head.BaseOffset})
-			}
-			if ended, open := w.ledger.find(&w.head); open || ended != nil {
-				// If its transaction has ended, head is undecidable or must be read again. Reading on would not help.
-				return open
-			}
-			// The ledger may have passed the marker and forgotten it, so reading on would never find it.
-			w.observeAgain(fresh)
-		case sb == fresh:
-			return false
-		default:
-			w.copyBytes -= sb.memory
-			w.waiting = slices.Delete(w.waiting, 0, 1)
-		}
-	}
-}
-
-// observeAgain teaches the ledger the transaction of head, which it has forgotten.
-func (w *MarkerWait) observeAgain(fresh *scannedBatches) {
-	// Without the bookmark, each overlapping transaction would be skimmed from its start.
-	w.ledger.addBookmark()
-	w.ledger.restart(w.head.BaseOffset)
-	for i := range w.waiting {
-		w.ledger.observe(&w.waiting[i])
-	}
-	w.ledger.observe(fresh)
-}
-
-// judge replaces the list's verdicts with the markers', and returns the index of the first batch that it
-// cannot decide. fresh is set if no marker was read later than the batches.
-func (w *MarkerWait) judge(sb *scannedBatches, fresh bool, res *Result) int {
-	for i := range sb.headers {
-		if !sb.needsMarker(i) {
-			// A batch that compaction has emptied does not wait either. Its marker may be gone, so it could wait
-			// forever.
-			continue
-		}
-		h := &sb.headers[i]
-		t, _ := w.ledger.find(h)
-		if t == nil {
-			return i
-		}
-
-		verdict, anomaly := abortset.Deliver, abortset.Contradicted
-		if t.ending == aborted {
-			verdict = abortset.Drop
-			anomaly = abortset.Missing
-		}
-		beforeGap := h.BaseOffset < t.unbrokenFrom
-		switch {
-		case beforeGap && !fresh:
-			// Compaction may have removed this batch and its own marker since we read it. The marker that we found
-			// would then belong to a later transaction, so read the batch again. This case is first, because the others
-			// could return aborted records, or stop a partition whose log is healthy.
-			return i
-		case t.ending == markerGone:
-			// The batch still has records, so the replica lacks its marker. The next case would take it for
-			// committed if the list omits it, and could return aborted records.
-			res.Wait.Undecidable = withoutMarker(h, t)
-			return i
-		case verdict == sb.verdicts[i]:
-			// The list and the marker agree, which is enough even across an offset gap. The cases below are for
-			// disagreements, and would stop a compacted partition or report a false anomaly.
-		case w.byName && t.end >= w.rereadTo && (!fresh || t.end < w.newFrom):
-			// The batch and the marker came in different responses, and the topic may have been recreated in between. A
-			// commit marker of one log must not release an aborted batch of the other, so read both again. Do so only
-			// once, or a list that is really wrong would stall the partition.
-			w.rereadTo = max(w.ledger.seen, t.end+1)
-			res.Wait.reread = true
-			return i
-		case beforeGap:
-			// Either the list is wrong, or the batch's own marker was in the gap. Trusting either source could return
-			// aborted records or skip committed ones.
-			res.Wait.Undecidable = &Undecidable{Batch: *h, Reason: fmt.Sprintf("the broker's list contradicts the marker at offset %d, and compaction may have removed an earlier marker", t.end)}
-			return i
-		case h.BaseOffset <= t.reportedAt:
-			// The marker overrules the list. Report that for the transaction's first batch, and not for each.
-			t.reportedAt = h.BaseOffset
-			first := h.BaseOffset
-			if sb.batches[i].baseUnknown {
-				first = res.Next // a stop at the anomaly must pass none of its records
-			}
-			res.Anomalies = append(res.Anomalies, Anomaly{Kind: anomaly, ProducerID: h.ProducerID, Offset: first, FirstOffset: -1, Batch: -1})
-		}
-		sb.verdicts[i] = verdict
-	}
-	return len(sb.headers)
-}
-
-// hold copies the undecided tail of a response if that is of use, and returns the next state.
-// decidedBytes is the size of the batches before it.
-func (w *MarkerWait) hold(tail *scannedBatches, room, decidedBytes int, atLSO bool) waitState {
-	size := tail.size()
-
-	mustReread := w.ledger.gapFollows(&w.head)
+// hold copies the undecided tail of a response if that is of use. decidedBytes is the size of the batches before
+// it. hold returns false if the tail is to be fetched again at once.
+func (w *MarkerWait) hold(tail *scannedBatches, room, decidedBytes int) (readsOn bool) {
+	mustReread := w.gapFollows(&w.head)
 	if mustReread {
 		// judge accepts no copy that was read before a marker beyond a gap, so the copies only waste memory.
 		w.Drop()
 	}
 
-	if !mustReread && tail.copyMemory() <= room {
+	w.copying = !mustReread && tail.copyMemory() <= room
+	if w.copying {
 		w.addCopy(tail)
-		if atLSO || w.misses > 0 {
-			// No batch is left below the LSO, or a look-ahead has already found no marker in those that are. Buffering
-			// would wait for an empty response, or download them again.
-			return skimming
-		}
-		return buffering
+		return true
 	}
 
 	seenBeyond := w.ledger.seen != tail.end() || w.ledger.bookmarkOf(&w.head) != nil
@@ -511,10 +529,7 @@ func (w *MarkerWait) hold(tail *scannedBatches, room, decidedBytes int, atLSO bo
 	// A skim downloads the following batches twice. Fetching a short tail again is cheaper, and will probably bring
 	// its marker, unless that is beyond the LSO or an earlier read has found none. A tail that is the whole
 	// response would be fetched forever.
-	if size < decidedBytes/2 && !atLSO && !seenBeyond {
-		return nothingWaits
-	}
-	return skimming
+	return tail.size() >= decidedBytes/2 || !w.hasStableRecords(tail.end()) || seenBeyond
 }
 
 func (w *MarkerWait) addCopy(sb *scannedBatches) {
@@ -540,27 +555,21 @@ func (sb *scannedBatches) copyMemory() int { return sb.size() + len(sb.headers)*
 // batchMemory is the size of a waiting batch beyond its bytes.
 const batchMemory = int(unsafe.Sizeof(abortset.Batch{}) + unsafe.Sizeof(scanned{}) + unsafe.Sizeof(abortset.Deliver))
 
-// explain adapts the error of an unusable batch that follows head. It withholds the batch's last offset,
-// because an application that seeks past that would also skip the waiting records.
-func (w *MarkerWait) explain(err error) error {
-	cause, ok := errors.AsType[*batchdecode.Error](err)
-	if !ok || !w.Pending() {
-		return err
+// finishError adapts the error of an unusable batch, which begins at an offset.
+func (w *MarkerWait) finishError(at int64, res *Result) {
+	if w.FetchOffset(res.Next) != at {
+		// The next Fetch does not begin at the unusable batch, so records before it may be unreturned. An application
+		// that seeks past the error would lose them. A later response has the error again.
+		res.Err = nil
+	}
+	cause, ok := errors.AsType[*batchdecode.Error](res.Err)
+	if !ok || !w.Pending() || w.limit != nil {
+		return
 	}
 
+	// The batch's last offset is withheld, because a seek past that would also skip the waiting records.
 	e := *cause
 	e.LastOffset = -1
 	e.Err = fmt.Errorf("%w; it may hide the marker for which the records from offset %d on wait: repair the replica, or read them without RequireMarkers", e.Err, w.head.BaseOffset)
-	return &e
-}
-
-// listed returns the batches in s with the verdicts of the list alone.
-func (s *scratch) listed(records []byte, list []kmsg.FetchResponseTopicPartitionAbortedTransaction) scannedBatches {
-	s.filterAborted(list)
-	s.set.Reset(s.list)
-	s.listVerdicts = s.listVerdicts[:0]
-	for _, h := range s.headers {
-		s.listVerdicts = append(s.listVerdicts, s.set.Judge(h))
-	}
-	return scannedBatches{input: input{records: records}, batches: s.batches, headers: s.headers, verdicts: s.listVerdicts}
+	res.Err = &e
 }

@@ -28,9 +28,14 @@ func (w *waitReader) receive(response ...batchtest.Entry) pass.Result {
 }
 
 func (w *waitReader) receiveBytes(records []byte) pass.Result {
-	res := w.scanner.Scan(pass.Options{Offset: w.next, Wait: &w.wait, Input: w.in}, records, nil)
+	res := w.scanner.Scan(w.options(), records, nil)
 	w.next = res.Next
 	return res
+}
+
+func (w *waitReader) empty() (misses int) {
+	w.in.Position = w.next
+	return w.wait.Empty(w.next, &w.in)
 }
 
 func (w *waitReader) fetchOffset() int { return int(w.wait.FetchOffset(w.next)) }
@@ -67,17 +72,17 @@ func TestLookAheadWithRecordsCountsAsAMiss(t *testing.T) {
 	w.in.HighWatermark = 5
 	w.receive(batchtest.Commit(3, 7))
 	w.receive(plainAt(1), plainAt(2), batchtest.Commit(3, 7), txnAt(4, 7))
-	require.Equal(t, 1, w.wait.Empty(w.next, w.next), "the next transaction has its own count")
+	require.Equal(t, 1, w.empty(), "the next transaction has its own count")
 }
 
 func TestEmptyResponseEndsTheWaitForARemovedBatch(t *testing.T) {
 	w := newWaitReader(ampleRoom)
 	w.receive(txnAt(0, 7))
-	require.Zero(t, w.wait.Empty(0, 0))
+	require.Zero(t, w.empty())
 	require.True(t, w.wait.LooksAhead())
-	require.Equal(t, 1, w.wait.Empty(0, 0))
+	require.Equal(t, 1, w.empty())
 
-	w.wait.Empty(0, 0) // at the batch's own offset
+	w.empty() // at the batch's own offset
 	_, missing := w.wait.Missing(0)
 	require.False(t, missing)
 }
@@ -86,7 +91,7 @@ func TestIdlePartitionFreesItsOutcomes(t *testing.T) {
 	w := newWaitReader(ampleRoom)
 	w.receive(txnAt(0, 7), batchtest.Commit(1, 7))
 	require.Positive(t, w.wait.Bytes())
-	w.wait.Empty(2, 2)
+	w.empty()
 	require.Zero(t, w.wait.Bytes())
 }
 
@@ -293,4 +298,16 @@ func TestCompressedLegacyMessageStartsAtItsFirstRecord(t *testing.T) {
 	wrapper, _, err := batchdecode.Next(batchtest.MessageV1(10, 19).Codec(batchtest.Gzip).Bytes())
 	require.NoError(t, err)
 	require.EqualValues(t, 10, pass.StartOf(wrapper, 10))
+}
+
+func TestLimitedWaitReadsOnAfterASeekBack(t *testing.T) {
+	w := newWaitReader(ampleRoom)
+	w.wait = *pass.NewLimitedWait(1 << 20)
+	w.receive(txnAt(0, 7), plainAt(1), batchtest.Commit(2, 7))
+	w.empty()
+
+	w.next = 0
+	w.in.Position = 0
+	w.receive(txnAt(0, 7), plainAt(1))
+	require.Equal(t, 2, w.fetchOffset())
 }

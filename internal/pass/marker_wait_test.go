@@ -4,6 +4,7 @@ import (
 	"math/rand/v2"
 	"slices"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -116,6 +117,7 @@ func (e modelEntry) batch() batchtest.Batch {
 // waitReader is the loop of a consumer around a MarkerWait.
 type waitReader struct {
 	wait    pass.MarkerWait
+	audit   pass.Audit
 	scanner pass.Scanner
 	in      pass.WaitInput
 	next    int64
@@ -124,6 +126,27 @@ type waitReader struct {
 	// These make the next response wrong, or rebuild it:
 	jump    int64
 	rebuilt bool
+}
+
+func (w *waitReader) options() pass.Options {
+	return pass.Options{Offset: w.next, Wait: &w.wait, Audit: &w.audit, Input: w.in}
+}
+
+func (w *waitReader) settle() pass.Result {
+	if !w.wait.Pending() {
+		return pass.Result{Next: w.next}
+	}
+	res := w.scanner.Settle(w.options())
+	w.next = res.Next
+	return res
+}
+
+// elapse lets time pass without a response.
+func (w *waitReader) elapse(d time.Duration) pass.Result {
+	if w.wait.Limited() && w.wait.Pending() {
+		w.wait.Elapse(d)
+	}
+	return w.settle()
 }
 
 // step applies one response of up to n batches. Without lists, the broker omits every aborted transaction.
@@ -142,8 +165,8 @@ func (w *waitReader) step(l modelLog, n int, lists bool) pass.Result {
 		records = append(batchtest.Rebuild(first, offset, 0), records[len(first):]...)
 	}
 	if len(records) == 0 {
-		w.wait.Empty(w.next, w.next)
-		return pass.Result{Next: w.next}
+		w.empty()
+		return w.settle()
 	}
 	if !lists {
 		list = nil
@@ -154,7 +177,7 @@ func (w *waitReader) step(l modelLog, n int, lists bool) pass.Result {
 	if part == nil {
 		return pass.Result{Next: w.next}
 	}
-	res := w.scanner.Scan(pass.Options{Offset: w.next, Wait: &w.wait, Input: w.in}, part.RecordBatches, part.AbortedTransactions)
+	res := w.scanner.Scan(w.options(), part.RecordBatches, part.AbortedTransactions)
 	w.next = res.Next
 	return res
 }
@@ -162,17 +185,22 @@ func (w *waitReader) step(l modelLog, n int, lists bool) pass.Result {
 // Two replicas are cleaned independently, while the reader seeks, changes the replica and runs out of room,
 // for batches and for outcomes. Single responses jump over offsets, and a proxy may rebuild them.
 func TestMarkerWaitIsExactOnHealthyLogs(t *testing.T) {
-	for _, seed := range testseed.Series(t, 5000) {
+	for _, seed := range testseed.Series(t, 12_000) {
 		r := rand.New(rand.NewPCG(seed, 0))
 		original := drawModelLog(r, 10+r.IntN(60), 1+r.Int64N(4), r.IntN(2) == 0)
 		replicas, end, cleans := []modelLog{original, original}, int64(len(original)), r.IntN(3) > 0
 		w := waitReader{next: r.Int64N(end), in: pass.WaitInput{HighWatermark: end}, rebuilt: r.IntN(4) == 0}
+		limited := r.IntN(3) > 0
+		if limited {
+			w.wait = *pass.NewLimitedWait(r.IntN(1000))
+		}
 		rightBelow := int64(0)
 		for step := 0; w.next < end; step++ {
 			require.Less(t, step, 2000, "seed %d: stalled at %d", seed, w.next)
 			switch n := r.IntN(30); {
 			case n == 0 && step < 100:
 				w.next = r.Int64N(end)
+				w.audit.Clear()
 				w.wait.Drop()
 			case n == 1:
 				w.in.Replica = r.Int32N(2)
@@ -192,7 +220,13 @@ func TestMarkerWaitIsExactOnHealthyLogs(t *testing.T) {
 				w.jump = 2 + r.Int64N(8)
 				rightBelow = offset + w.jump
 			}
-			res := w.step(l, 1+r.IntN(8), cleans)
+			var res pass.Result
+			w.in.NoLookAhead = r.IntN(8) == 0
+			if limited && cleans && r.IntN(4) == 0 { // the lists are right, so they may decide
+				res = w.elapse(time.Duration(r.IntN(6)) * time.Second)
+			} else {
+				res = w.step(l, 1+r.IntN(8), cleans)
+			}
 			require.NoError(t, res.Err)
 			require.Nil(t, res.Wait.Undecidable, "seed %d", seed)
 			require.True(t, !cleans || len(res.Anomalies) == 0, "seed %d: %v", seed, res.Anomalies)

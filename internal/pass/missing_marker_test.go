@@ -28,15 +28,14 @@ func (l modelLog) removeMarker(r *rand.Rand) *modelTxn {
 	return t
 }
 
-// readUnmarked reads a log as the default consumer does, and returns the offsets of the anomalies, which must
+// readUnmarked reads a log by its lists, and returns the offsets of the anomalies, which must
 // all be Unmarked. next returns the log for each response.
 func readUnmarked(t *testing.T, r *rand.Rand, end int64, next func() modelLog) (offsets []int64) {
 	t.Helper()
 	var scanner pass.Scanner
-	o := pass.Options{Audit: new(pass.Audit), Hold: pass.Hold{Below: end, ReplicaFetchBytes: 1 << 20, Outcomes: new(pass.Outcomes)}}
+	o := pass.Options{Audit: new(pass.Audit)}
 	rebuilt := r.IntN(3) == 0
 	for o.Offset < end {
-		o.Hold.CopyBytes = r.IntN(2) * r.IntN(2000)
 		records, list := next().fetch(o.FetchOffset(), end, 1+r.IntN(8))
 		if rebuilt {
 			first := batchtest.WholeBatches(records)[0]
@@ -50,7 +49,6 @@ func readUnmarked(t *testing.T, r *rand.Rand, end int64, next func() modelLog) (
 			offsets = append(offsets, a.Offset)
 		}
 		o.Offset = res.Next
-		o.Undecided = res.Undecided
 	}
 	return offsets
 }
@@ -80,6 +78,9 @@ func TestUnwrittenMarkerIsFoundWhereverResponsesEnd(t *testing.T) {
 		require.Equal(t, []int64{unmarked.first}, readUnmarked(t, r, end, func() modelLog { return l }), "seed %d", seed)
 
 		w := waitReader{in: pass.WaitInput{LastStableOffset: end, HighWatermark: end}}
+		if r.IntN(3) > 0 {
+			w.wait = *pass.NewLimitedWait(1 << 20)
+		}
 		var stop *pass.Undecidable
 		for step := 0; stop == nil; step++ {
 			require.Less(t, step, 2000, "seed %d: no stop, at %d", seed, w.next)

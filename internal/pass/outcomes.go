@@ -18,9 +18,7 @@ const (
 
 // Outcomes remembers the certain verdicts of recent scans of one log, so that no later scan must
 // search for them again. They are true of every replica, at any fetch offset. The zero value knows
-// nothing, and must replace it if the log may have been truncated or recreated: after a new leader,
-// a truncation, a reset or a new topic ID, or once a marker disproves a verdict. A seek forgets only
-// the aborts that no marker has confirmed.
+// nothing, and must replace it if the log may have been truncated or recreated.
 type Outcomes struct {
 	spans []span // in offset order, without overlap
 
@@ -35,22 +33,6 @@ type Outcomes struct {
 type span struct {
 	first, end int64
 	abortedBy  int64 // the producer of all these batches, or noProducer
-	markedTo   int64 // follows that producer's last abort marker among them, or is 0
-}
-
-// ChangeReplica keeps the verdicts, and leaves the next scan in doubt as at a start. The previous replica's
-// responses do not show that the new one's list is complete, so keeping the doubt could leak aborted records.
-func (m *Outcomes) ChangeReplica() { *m = Outcomes{spans: m.spans} }
-
-// ForgetListedAborts keeps only the aborts that a marker has confirmed. After a seek, the marker that disproves a
-// list may never be linked to its batches, and each later read would skip them again.
-func (m *Outcomes) ForgetListedAborts() {
-	for i, sp := range m.spans {
-		if sp.abortedBy != noProducer {
-			m.spans[i].end = min(sp.end, sp.markedTo)
-		}
-	}
-	m.spans = slices.DeleteFunc(m.spans, func(sp span) bool { return sp.end <= sp.first })
 }
 
 // Aborted reports whether the transactional batch at an offset is known to be aborted.
@@ -118,10 +100,6 @@ func (m *Outcomes) remember(sb *scannedBatches, buf []span) []span {
 		// aborted records there, which a committed span would release.
 		if extends && h.BaseOffset == last.end && abortedBy == last.abortedBy && !emptied {
 			last.end = h.LastOffset + 1
-			if h.Kind == abortset.Abort && h.ProducerID == abortedBy {
-				// Up to here the abort survives ForgetListedAborts, so a seek back needs no new search.
-				last.markedTo = last.end
-			}
 			continue
 		}
 
@@ -148,7 +126,6 @@ func (m *Outcomes) insert(spans []span) {
 	if to < len(m.spans) && m.spans[to].first <= last.end {
 		if rest := &m.spans[to]; rest.abortedBy == last.abortedBy {
 			last.end = rest.end
-			last.markedTo = max(last.markedTo, rest.markedTo)
 			to++
 		} else {
 			rest.first = last.end // the binary search in find needs spans without overlap

@@ -45,7 +45,7 @@ type Options struct {
 	Hold      Hold      // ignored with ReadUncommitted
 	Undecided Undecided // that of the previous Result
 
-	// Wait, unless it is nil, decides in place of the list, Audit and Hold. The response was fetched at its FetchOffset.
+	// Wait, unless it is nil, decides in place of the list and Hold. The response was fetched at its FetchOffset.
 	Wait  *MarkerWait
 	Input WaitInput
 }
@@ -142,6 +142,18 @@ type Result struct {
 	// failing batch and all later ones are ignored, and Next does not advance past
 	// them. A truncated final batch is normal and leaves Err nil.
 	Err error
+
+	// anomalyOffsets maps Anomaly.Batch to a base offset.
+	anomalyOffsets map[int]int64
+}
+
+// locate records the offset of the batch at which anomaly i was detected.
+func (r *Result) locate(i int, offset int64) {
+	if r.anomalyOffsets == nil {
+		r.anomalyOffsets = make(map[int]int64)
+	}
+	r.Anomalies[i].Batch = i
+	r.anomalyOffsets[i] = offset
 }
 
 // Scanner scans fetched partitions. It reuses scratch memory between scans but
@@ -172,6 +184,8 @@ type scratch struct {
 	list     []abortset.AbortedTransaction
 	response abortset.Response
 	spans    []span // for Outcomes
+	// continuesSearch is set if the first header stands for the undecided batches of earlier responses.
+	continuesSearch bool
 
 	// For MarkerWait:
 	set          abortset.Set
@@ -184,12 +198,7 @@ type scratch struct {
 }
 
 // firstFrom returns the index of the first batch that reaches an offset.
-func (s *scratch) firstFrom(offset int64) (i int) {
-	for i < len(s.headers) && s.headers[i].LastOffset < offset {
-		i++
-	}
-	return i
-}
+func (s *scratch) firstFrom(offset int64) int { return indexOf(s.headers, offset) }
 
 // sizeOf returns the bytes of the batches between two indexes.
 func (s *scratch) sizeOf(from, to int) int { return sizeOf(s.batches[from:to]) }
@@ -197,6 +206,7 @@ func (s *scratch) sizeOf(from, to int) int { return sizeOf(s.batches[from:to]) }
 // scanned holds the header fields that [abortset.Batch] lacks. It has no pointers,
 // so the scratch memory needs no write barriers and cannot retain a response.
 type scanned struct {
+	position    uint32 // in the response
 	size        uint32
 	epoch       int32
 	records     int32
@@ -219,7 +229,7 @@ func (s *Scanner) Scan(o Options, records []byte, list []kmsg.FetchResponseTopic
 	}
 
 	res := work.scan(o, records, list)
-	s.anomalyOffsets = nil
+	s.anomalyOffsets = res.anomalyOffsets
 	if o.Wait == nil {
 		s.anomalyOffsets = work.offsetsOf(res.Anomalies)
 	}
@@ -235,6 +245,15 @@ func (s *Scanner) Scan(o Options, records []byte, list []kmsg.FetchResponseTopic
 	return res
 }
 
+// Settle decides the batches of a pending o.Wait that need no further response. Of o.Input, it uses only the conditions.
+func (s *Scanner) Settle(o Options) Result {
+	res := Result{Next: o.Offset, NextEpoch: -1}
+	o.Wait.in.WaitConditions = o.Input.WaitConditions
+	o.Wait.settle(&o, &res)
+	s.anomalyOffsets = res.anomalyOffsets
+	return res
+}
+
 func (s *scratch) scan(o Options, records []byte, list []kmsg.FetchResponseTopicPartitionAbortedTransaction) Result {
 	res := Result{Next: o.Offset, NextEpoch: -1}
 	s.batches = s.batches[:0]
@@ -244,13 +263,14 @@ func (s *scratch) scan(o Options, records []byte, list []kmsg.FetchResponseTopic
 	s.lastAbort = -1
 	s.hiddenGap = -1
 
-	in := s.readUndecided(&o, records)
+	records = s.readUndecided(&o, records)
 	next := batchdecode.Next
 	if o.SkipCRC {
 		next = batchdecode.NextUnchecked
 	}
 	undecided := len(s.headers)
-	res.Err = s.readHeaders(&o, in.records, next)
+	s.continuesSearch = undecided > 0
+	res.Err = s.readHeaders(&o, records, next)
 	res.Extent = s.extent(o.FetchOffset())
 	s.rebaseFirst(&o, undecided)
 
@@ -275,15 +295,19 @@ func (s *scratch) scan(o Options, records []byte, list []kmsg.FetchResponseTopic
 	verdicts, anomalies := s.verdicts(&o, list)
 	first, end := s.firstFrom(o.Offset), len(s.headers)
 	if o.Hold != (Hold{}) && !o.ReadUncommitted {
-		end, res.Undecided = s.holdBack(&o, in, first, verdicts, res.Err != nil)
+		truncated := len(records) - s.sizeOf(undecided, end)
+		if res.Err != nil { // the bytes after a corrupt batch prove nothing, and must not make a verdict certain
+			truncated = 0
+		}
+		end, res.Undecided = s.holdBack(&o, first, verdicts, truncated, res.Err != nil)
 	}
-	if !in.complete {
+	if s.continuesSearch {
 		// One header without bytes stands for the undecided batches. Advancing past it would lose their records, so the
 		// position stays until they have been fetched again.
 		return Result{Next: o.Offset, NextEpoch: -1, Undecided: res.Undecided, Extent: res.Extent}
 	}
 
-	all := scannedBatches{input: in, start: s.sizeOf(0, first), batches: s.batches[first:end], headers: s.headers[first:end], verdicts: verdicts[first:end]}
+	all := scannedBatches{records: records, start: s.sizeOf(0, first), batches: s.batches[first:end], headers: s.headers[first:end], verdicts: verdicts[first:end]}
 	res.Kept = make([]Kept, all.count(&o, &res))
 	all.index(&o, &res, 0)
 	res.Anomalies = s.audit(&o, first, &all, anomalies)
@@ -309,7 +333,7 @@ func (s *scratch) readHeaders(o *Options, records []byte, next func([]byte) (bat
 		}
 
 		h := abortset.Batch{BaseOffset: b.BaseOffset(), LastOffset: b.LastOffset(), ProducerID: b.ProducerID(), ProducerEpoch: b.ProducerEpoch(), Kind: dataKind(b)}
-		e := scanned{size: uint32(len(b.Bytes())), epoch: b.PartitionLeaderEpoch(), records: b.RecordCount(), compressed: b.Attributes()&codecBits != 0}
+		e := scanned{position: uint32(s.bytes), size: uint32(len(b.Bytes())), epoch: b.PartitionLeaderEpoch(), records: b.RecordCount(), compressed: b.Attributes()&codecBits != 0}
 		if h.BaseOffset <= last {
 			// The CRC does not cover the base offset. A corrupt one would move the position back, and repeat records.
 			return offsetOrderError(b, last)

@@ -162,14 +162,11 @@ func (l *txnLedger) find(h *abortset.Batch) (ended *txn, open bool) {
 	return nil, p.hasOpen && p.first <= h.BaseOffset
 }
 
-// firstOpen returns the lowest offset of an open transaction, or seen. A request for batches that were seen before
-// should end there, because those that find no room to wait would be downloaded a third time.
+// firstOpen returns the lowest offset of an open transaction, or seen.
 func (l *txnLedger) firstOpen() int64 {
 	first := l.seen
-	for _, p := range l.producers {
-		if p.hasOpen {
-			first = min(first, p.first)
-		}
+	for t := range l.open {
+		first = min(first, t.first)
 	}
 	return first
 }
@@ -205,6 +202,10 @@ func (l *txnLedger) trim(below int64, limit int, keep *abortset.Batch) {
 		// value in an int64, and ends the loop even if the ledger is still above the limit.
 		rounds = 21
 	)
+	for id, p := range l.producers {
+		// Where markers are missing, open transactions would pile up although their batches have been decided.
+		p.hasOpen = p.hasOpen && (p.last >= below || id == keep.ProducerID)
+	}
 	for round := range rounds {
 		shortest := int64(1) << (3 * round)
 		l.retain(func(producer int64, t txn) bool {

@@ -1,8 +1,6 @@
 package pass
 
 import (
-	"slices"
-
 	"example.com/readcommitted/abortset"
 	"example.com/readcommitted/batchdecode"
 )
@@ -16,8 +14,10 @@ import (
 //	           Result.Next      Undecided.End
 //
 // The first response has neither the second transaction's entry nor its marker, so its records look committed.
-// The scan therefore holds them back as undecided. The next response is fetched after them, and scanned
-// together with them. This is a search. It ends at the marker, at the entry, or where the doubt ends.
+// The scan therefore holds them back as undecided. The next response is fetched after them. This is a search. It
+// ends at the marker, at the entry, or where the doubt ends, and the batches are then fetched again.
+//
+// It is for readers that keep no batches and need few verdicts. The consumer has a MarkerWait instead.
 
 // Hold makes a scan hold back such a transaction. The zero value holds nothing back.
 type Hold struct {
@@ -30,11 +30,6 @@ type Hold struct {
 	// before the response then cannot affect its list.
 	FullSize bool
 
-	// CopyBytes limits the copy of the undecided batches. If they exceed it, they are fetched again,
-	// and the search continues without a copy if they still do. OutcomeOnly searches without one at once.
-	CopyBytes   int
-	OutcomeOnly bool
-
 	// Outcomes is read and extended. It may be nil unless Options.Undecided is pending, but the
 	// next scan is then in doubt as at a start.
 	Outcomes *Outcomes
@@ -46,14 +41,9 @@ type searchState uint8
 const (
 	// noSearch has no undecided batch.
 	noSearch searchState = iota
-	// copied has them in memory, and the next response follows them.
-	copied
-	// refetching had no room for a copy, so the next response begins with them again. It may bring their
-	// marker, or find room. Otherwise it leads to uncopied.
-	refetching
-	// uncopied knows only their offsets, and the next response follows them. They are fetched again once
+	// searching knows their offsets, and the next response follows them. They are fetched again once
 	// Outcomes has their verdict.
-	uncopied
+	searching
 	// trustingList has given up, because no response could decide them. They are fetched again, and
 	// the list decides.
 	trustingList
@@ -67,50 +57,11 @@ type Undecided struct {
 	// [Result.Next], or follows a gap there.
 	first, end int64
 	producer   int64
-	batches    []byte // in state copied
-
-	// searched is their size. A response from the fetch offset on is certain to decide them if it has missing bytes.
-	searched, missing int
-	// large is set if they were most of the latest response, or if that has decided nothing. So it
-	// lasts until a decision, and a search starts over at most once for lack of room.
-	large bool
+	searched   int // their size
 }
 
 // Pending reports whether the next response follows undecided batches.
-func (u *Undecided) Pending() bool { return u.state == copied || u.state == uncopied }
-
-// HasBatches reports whether the scan has left batches undecided, even if they are to be fetched again.
-func (u *Undecided) HasBatches() bool { return u.Pending() || u.state == refetching }
-
-// Searching reports whether the transaction is so large that further ordinary responses may not
-// decide it soon.
-func (u *Undecided) Searching() bool { return u.large }
-
-const (
-	// searchGrowth ends a search in few requests, which together read about this many times the
-	// transaction at most.
-	searchGrowth  = 4
-	minSearchStep = 64 << 10
-)
-
-// Missing returns the size of a response that is certain to end the search.
-func (u *Undecided) Missing() int { return u.missing }
-
-// Step returns the bytes to fetch next.
-func (u *Undecided) Step() int {
-	step := searchGrowth * int64(u.searched)
-	if u.Pending() {
-		step -= int64(u.searched)
-	}
-	step = max(step, minSearchStep)
-	if step+step/2 >= int64(u.missing) { // the rest is not worth a request
-		return u.missing
-	}
-	return int(step)
-}
-
-// Bytes returns the memory of the copy.
-func (u *Undecided) Bytes() int { return cap(u.batches) }
+func (u *Undecided) Pending() bool { return u.state == searching }
 
 // End returns the next fetch offset, given the end of the decided batches.
 func (u *Undecided) End(decided int64) int64 {
@@ -123,37 +74,18 @@ func (u *Undecided) End(decided int64) int64 {
 // TrustList returns a state in which the undecided batches are fetched again, and not held back.
 func (u *Undecided) TrustList() Undecided { return Undecided{state: trustingList, end: u.end} }
 
-// readUndecided reads the headers of the undecided batches, and returns the input of the scan. If they have no
-// copy, one header stands for them all.
-func (s *scratch) readUndecided(o *Options, records []byte) input {
+// readUndecided adds one header that stands for the undecided batches, and returns the part of the response after them.
+func (s *scratch) readUndecided(o *Options, records []byte) []byte {
 	u := &o.Undecided
-	// A range of read-ahead can begin below the fetch offset. If it has all undecided batches, it may also have an
+	// A response can begin below the fetch offset. If it has all undecided batches, it may also have an
 	// earlier marker that ends a listed transaction, so it is scanned whole.
 	if !u.Pending() || coversFrom(records, u.first) {
-		return input{records: records, complete: true}
+		return records
 	}
-	in := input{records: records[bytesBelow(records, u.end):]}
-
-	if u.state == uncopied {
-		s.headers = append(s.headers, abortset.Batch{BaseOffset: u.first, LastOffset: u.end - 1, ProducerID: u.producer, Kind: abortset.Transactional})
-		s.batches = append(s.batches, scanned{size: uint32(u.searched), records: -1})
-		return in
-	}
-
-	// Earlier scans have validated the copies. Any of them may have been first in its response; see rebaseFirst.
-	from := u.first
-	for rest := u.batches; len(rest) > 0; {
-		var b Batch
-		b, rest, _ = batchdecode.NextUnchecked(rest)
-		_ = s.readHeaders(o, b.Bytes(), batchdecode.NextUnchecked)
-		if b.BaseOffset() < from && (from > u.first || !IsDense(b)) {
-			s.raiseBase(len(s.headers)-1, from)
-		}
-		from = b.LastOffset() + 1
-	}
-	in.undecided = u.batches
-	in.complete = true
-	return in
+	s.headers = append(s.headers, abortset.Batch{BaseOffset: u.first, LastOffset: u.end - 1, ProducerID: u.producer, Kind: abortset.Transactional})
+	s.batches = append(s.batches, scanned{size: uint32(u.searched), records: -1})
+	s.bytes = u.searched
+	return records[bytesBelow(records, u.end):]
 }
 
 // coversFrom reports whether a response has all batches from an offset on, which is below its fetch offset.
@@ -200,8 +132,9 @@ func (s *scratch) doubtBefore(o *Options, first, end int) abortset.Doubt {
 }
 
 // holdBack returns the index of the first undecided batch, and the state for the next scan. The batches
-// below index first end below o.Offset. failed is set if the scan has ended at an unusable batch.
-func (s *scratch) holdBack(o *Options, in input, first int, verdicts []abortset.Verdict, failed bool) (cut int, u Undecided) {
+// below index first end below o.Offset. truncated is the size of an incomplete last batch, which counts towards the
+// end of the doubt. failed is set if the scan has ended at an unusable batch.
+func (s *scratch) holdBack(o *Options, first int, verdicts []abortset.Verdict, truncated int, failed bool) (cut int, u Undecided) {
 	n := len(s.headers)
 	if o.Undecided.state == trustingList {
 		// Fetching the batches again may take several responses. If the state ended with the first, the search that has
@@ -212,12 +145,7 @@ func (s *scratch) holdBack(o *Options, in input, first int, verdicts []abortset.
 		return n, u
 	}
 
-	doubt, truncated := s.doubtBefore(o, first, n), 0
-	if !failed {
-		// A truncated batch counts towards the end of the doubt. The bytes after a corrupt batch prove nothing, and
-		// must not make a verdict certain.
-		truncated = in.len() - s.bytes
-	}
+	doubt := s.doubtBefore(o, first, n)
 	certain := s.certainEnd(o, &doubt, first, verdicts, truncated)
 
 	cut = n
@@ -225,16 +153,16 @@ func (s *scratch) holdBack(o *Options, in input, first int, verdicts []abortset.
 	// application that seeks past it would lose them.
 	if certain < n && !failed && s.maySearchFrom(o, certain) {
 		cut = certain
-		u = s.undecidedFrom(o, in, first, cut, doubt.Remaining())
+		u = s.undecidedFrom(o, cut)
 	}
 	// A verdict that only the list has given is not stored, because a later read could then leak without a search.
 	s.rememberDecided(o, doubt, first, cut, verdicts[first:certain])
 
 	switch {
-	case in.complete, cut == 0:
+	case !s.continuesSearch, cut == 0:
 		return cut, u
 	case certain == 0:
-		// A search without a copy has ended without an outcome. Another would end alike, and so on forever.
+		// The search has ended without an outcome. Another would end alike, and so on forever.
 		return cut, o.Undecided.TrustList()
 	default:
 		// It has found the outcome, which Outcomes supplies when the batches are fetched again.
@@ -243,7 +171,7 @@ func (s *scratch) holdBack(o *Options, in input, first int, verdicts []abortset.
 }
 
 // certainEnd returns the index of the first batch whose verdict is in doubt. If an earlier scan has found
-// that outcome, it corrects the verdicts instead. Otherwise a search without a copy would begin again each time
+// that outcome, it corrects the verdicts instead. Otherwise a search would begin again each time
 // that its batches are fetched again.
 func (s *scratch) certainEnd(o *Options, doubt *abortset.Doubt, first int, verdicts []abortset.Verdict, truncated int) int {
 	certain := first + doubt.CertainEnd(s.headers[first:], verdicts[first:], truncated)
@@ -278,58 +206,12 @@ func (s *scratch) rememberDecided(o *Options, doubt abortset.Doubt, first, cut i
 }
 
 // undecidedFrom returns the search for the batches from index cut on.
-func (s *scratch) undecidedFrom(o *Options, in input, first, cut, missing int) Undecided {
+func (s *scratch) undecidedFrom(o *Options, cut int) Undecided {
 	n := len(s.headers)
-	size := s.sizeOf(cut, n)
 	// The search begins at its first batch, and not in an offset gap before that. The gap would be remembered with this
 	// outcome, although another replica may have aborted data there.
-	u := Undecided{
-		first: max(o.Offset, s.headers[cut].BaseOffset), end: s.headers[n-1].LastOffset + 1, producer: s.headers[cut].ProducerID,
-		searched: size, missing: missing, large: cut == first || size >= len(in.records)/2,
+	return Undecided{
+		state: searching, first: max(o.Offset, s.headers[cut].BaseOffset), end: s.headers[n-1].LastOffset + 1,
+		producer: s.headers[cut].ProducerID, searched: s.sizeOf(cut, n),
 	}
-
-	switch {
-	case o.Hold.OutcomeOnly || !in.complete:
-		// Once a search has dropped batches, a copy would lack them, even if there is room now.
-		u.state = uncopied
-	case size <= o.Hold.CopyBytes:
-		u.state = copied
-		u.batches = in.copyOf(s.bytes-size, s.bytes)
-	case cut > first || !o.Undecided.large:
-		// A response that begins with these batches may have their marker, and a search gets more room for its copy.
-		u.state = refetching
-		u.missing += size
-	default:
-		// They have been fetched again, and still have no room. Doing so once more would never make progress.
-		u.state = uncopied
-	}
-	return u
-}
-
-// input is the bytes of a scan: undecided batches, followed by those of the response.
-type input struct {
-	undecided, records []byte
-	complete           bool // otherwise the first header has no bytes
-}
-
-func (in input) len() int { return len(in.undecided) + len(in.records) }
-
-// batchAt returns the batch at a position, which readHeaders has validated.
-func (in input) batchAt(at, size int) batchdecode.Batch {
-	from := in.undecided
-	if at >= len(from) {
-		at -= len(from)
-		from = in.records
-	}
-	return batchdecode.Restore(from[at : at+size])
-}
-
-// copyOf returns the bytes between two positions, in memory that is no part of the response.
-func (in input) copyOf(from, to int) []byte {
-	n := len(in.undecided)
-	records := in.records[max(0, from-n) : to-n]
-	if from == 0 {
-		return append(in.undecided, records...) // no Kept batch refers to them
-	}
-	return slices.Concat(in.undecided[min(from, n):], records)
 }

@@ -1,20 +1,16 @@
 package pass_test
 
 import (
-	"cmp"
 	"math"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 
-	"example.com/readcommitted/abortset"
 	"example.com/readcommitted/internal/pass"
 	"example.com/readcommitted/internal/testkit/batchtest"
 )
 
-func hold(below int64, copyBytes int) pass.Hold {
-	return pass.Hold{Below: below, CopyBytes: copyBytes, Outcomes: new(pass.Outcomes)}
-}
+func hold(below int64) pass.Hold { return pass.Hold{Below: below, Outcomes: new(pass.Outcomes)} }
 
 func TestScanHoldsBackOnlyADoubtfulTransaction(t *testing.T) {
 	type log = batchtest.Log
@@ -25,7 +21,6 @@ func TestScanHoldsBackOnlyADoubtfulTransaction(t *testing.T) {
 	for name, test := range map[string]struct {
 		responses       []log
 		list            []int64
-		room            int
 		fromZero        bool
 		decided, offset int64
 	}{
@@ -35,25 +30,21 @@ func TestScanHoldsBackOnlyADoubtfulTransaction(t *testing.T) {
 		"from the log's beginning": {responses: []log{{txn(0, 7), txn(1, 7)}}, fromZero: true, decided: 2, offset: 2},
 		"after a gap":              {responses: []log{{txn(1, 7), txn(3, 7)}}, decided: 2, offset: 4},
 		"a plain batch of its own": {responses: []log{{txn(1, 7), plain(2).Idempotent(7)}}, decided: 1, offset: 3},
-		"its marker":               {responses: []log{{txn(1, 7)}, {commit(2, 7), plain(3)}}, decided: 4, offset: 4},
+		"its marker":               {responses: []log{{txn(1, 7)}, {commit(2, 7), plain(3)}}, decided: 1, offset: 1},
 		"listed":                   {responses: []log{{txn(1, 7)}}, list: []int64{7, 1}, decided: 2, offset: 2},
-		"another producer earlier": {responses: []log{{txn(1, 8)}, {txn(2, 7), commit(3, 7)}, {txn(4, 7)}}, decided: 5, offset: 5},
+		"another producer earlier": {responses: []log{{txn(1, 8), txn(2, 7), commit(3, 7)}, {txn(4, 7)}}, decided: 5, offset: 5},
 		"another producer's abort": {responses: []log{{txn(1, 8), txn(2, 7), abort(3, 8), txn(4, 7)}}, decided: 5, offset: 5},
 		"after another's abort":    {responses: []log{{txn(1, 8), abort(2, 8), txn(3, 7)}}, decided: 4, offset: 4},
 
 		"almost 1 MiB after the start": {responses: []log{{plain(1).Size(mib - 500), txn(2, 7)}}, decided: 2, offset: 3},
-		"1 MiB after the start":        {responses: []log{{txn(1, 7)}, {plain(2).Size(mib)}}, decided: 3, offset: 3},
+		"1 MiB after the start":        {responses: []log{{txn(1, 7)}, {plain(2).Size(mib)}, {txn(1, 7)}}, decided: 2, offset: 2},
 		"1 MiB with a truncated batch": {responses: []log{{txn(1, 7), plain(2).Size(2 * mib).Cut(mib)}}, decided: 2, offset: 2},
 		"after a later abort":          {responses: []log{{plain(1).Size(mib)}, {abort(2, 7)}, {txn(3, 7)}}, decided: 3, offset: 4},
 
-		"no room, so fetch it again": {responses: []log{{plain(1), txn(2, 7)}}, room: 1, decided: 2, offset: 2},
-		"no room, so wait for it":    {responses: []log{{txn(1, 7)}}, room: 1, decided: 1, offset: 1},
-		"no room, so search on":      {responses: []log{{txn(1, 7)}, {txn(1, 7)}, {txn(2, 7)}}, room: 1, decided: 1, offset: 3},
-		"no room, and its marker":    {responses: []log{{txn(1, 7)}, {txn(1, 7)}, {commit(2, 7)}}, room: 1, decided: 1, offset: 1},
-		"no room, and fetched again": {responses: []log{{txn(1, 7)}, {txn(1, 7)}, {commit(2, 7)}, {txn(1, 7)}}, room: 1, decided: 2, offset: 2},
+		"fetched again": {responses: []log{{txn(1, 7)}, {commit(2, 7)}, {txn(1, 7)}}, decided: 2, offset: 2},
 	} {
 		t.Run(name, func(t *testing.T) {
-			o := pass.Options{Offset: 1, Hold: hold(math.MaxInt64, cmp.Or(test.room, math.MaxInt))}
+			o := pass.Options{Offset: 1, Hold: hold(math.MaxInt64)}
 			if test.fromZero {
 				o.Offset = 0
 			}
@@ -68,23 +59,10 @@ func TestScanHoldsBackOnlyADoubtfulTransaction(t *testing.T) {
 	}
 }
 
-func TestUndecidedBatchesOutliveTheirResponse(t *testing.T) {
-	var s pass.Scanner
-	o := pass.Options{Offset: 1, Hold: hold(10, math.MaxInt)}
-	response := batchtest.Data(1, 2).Txn(7).Bytes()
-	o.Undecided = s.Scan(o, response, nil).Undecided
-	clear(response) // as by ReuseRecords
-
-	records, err := decode(pass.NewDecoder("t", 0), s.Scan(o, batchtest.Log{batchtest.Commit(3, 7), batchtest.Data(4, 4)}.Bytes(), nil))
-	require.NoError(t, err)
-	require.Equal(t, []int64{1, 2, 4}, offsets(records))
-	require.Equal(t, batchtest.Value(1), records[0].Value)
-}
-
 // The list belongs to earlier offsets, at which the producer aborted another transaction.
 func TestResponseWithoutABatchHeaderDecidesNothing(t *testing.T) {
 	var s pass.Scanner
-	o := pass.Options{Offset: 5, Hold: hold(10, math.MaxInt)}
+	o := pass.Options{Offset: 5, Hold: hold(10)}
 	committed := batchtest.Data(5, 5).Txn(7).Bytes()
 	zeros := make([]byte, 100)
 	o.Undecided = s.Scan(o, committed, nil).Undecided
@@ -115,8 +93,7 @@ func TestSearchBeginsAtDataOfItsTransaction(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			log := batchtest.Log{txn(1), test.between, txn(3), txn(4), batchtest.Commit(5, 8), batchtest.Abort(6, 7)}
-			o := pass.Options{Offset: 2, Hold: hold(math.MaxInt64, 0)}
-			o.Hold.OutcomeOnly = true
+			o := pass.Options{Offset: 2, Hold: hold(math.MaxInt64)}
 			var kept []int64
 			for step := 0; o.Offset < 7; step++ {
 				require.Less(t, step, 20, "stalled at %d", o.Offset)
@@ -139,72 +116,13 @@ func TestSearchBeginsAtDataOfItsTransaction(t *testing.T) {
 
 // Another replica may still have aborted data where compaction has removed it from this one.
 func TestSearchDecidesNoGapBeforeItsTransaction(t *testing.T) {
-	o := pass.Options{Offset: 1, Hold: hold(math.MaxInt64, 0)}
-	o.Hold.OutcomeOnly = true
+	o := pass.Options{Offset: 1, Hold: hold(math.MaxInt64)}
 	for _, response := range []batchtest.Log{{batchtest.Data(3, 3).Txn(7)}, {batchtest.Commit(4, 7)}} {
 		o.Undecided = scan(o, response).Undecided
 	}
 	require.EqualValues(t, 1, o.FetchOffset())
 	require.Empty(t, scan(o, batchtest.Log{batchtest.Data(1, 1).Txn(8)}).Kept, "offset 1 is in doubt")
 	require.Len(t, scan(o, batchtest.Log{batchtest.Data(3, 3).Txn(7)}).Kept, 1, "offset 3 is not")
-}
-
-// Only a partition that searches gets the last memory for copies.
-func TestSearchThatLacksRoomStartsOverOnlyOnce(t *testing.T) {
-	small, large := batchtest.Data(1, 1).Txn(7), batchtest.Data(2, 2).Txn(7).Size(5000)
-	responses := map[int64]batchtest.Log{1: {small, large.Cut(4000)}, 2: {large}, 3: {batchtest.Commit(3, 7)}}
-	o := pass.Options{Offset: 1, Hold: hold(math.MaxInt64, 0)}
-	for step := 0; o.Offset < 4; step++ {
-		require.Less(t, step, 6, "stalled at %d", o.Offset)
-		o.Hold.CopyBytes = 1000
-		if o.Undecided.Searching() {
-			o.Hold.CopyBytes = math.MaxInt
-		}
-		res := scan(o, responses[o.FetchOffset()])
-		o.Offset = res.Next
-		o.Undecided = res.Undecided
-	}
-}
-
-// A batch that begins below the fetch offset and lacks records may hide a gap. No other batch may cost an anomaly.
-func TestAnomaliesAfterUndecidedBatches(t *testing.T) {
-	type (
-		log     = batchtest.Log
-		anomaly struct {
-			kind            abortset.AnomalyKind
-			offset, foundAt int64
-		}
-	)
-	data, commit, abort := batchtest.Data, batchtest.Commit, batchtest.Abort
-	first, rebuilt := data(2, 2).Txn(7), data(0, 5).Keep(5).Txn(8)
-	for name, test := range map[string]struct {
-		undecided, next log
-		want            anomaly
-	}{
-		"in the batch that may hide a gap": {
-			log{first}, log{rebuilt, abort(6, 8), commit(7, 7)}, anomaly{abortset.Missing, 3, 3},
-		},
-		"at a marker after that batch": {
-			log{first}, log{rebuilt, data(6, 6).Txn(8).Epoch(1), commit(7, 8), commit(8, 7)}, anomaly{abortset.Unmarked, 3, 7},
-		},
-		"across a compacted batch": {
-			log{first, data(3, 5).Keep(5).Txn(7).Epoch(1)}, log{commit(6, 7)}, anomaly{abortset.Unmarked, 2, 6},
-		},
-		"in a whole batch below the start": {
-			log{data(1, 3).Txn(7)}, log{abort(4, 7)}, anomaly{abortset.Missing, 1, 1},
-		},
-	} {
-		t.Run(name, func(t *testing.T) {
-			o := pass.Options{Offset: 2, Hold: hold(math.MaxInt64, math.MaxInt), Audit: new(abortset.Audit)}
-			require.Empty(t, scanOn(&o, test.undecided.Bytes()).Anomalies)
-			require.True(t, o.Undecided.Pending())
-
-			var s pass.Scanner
-			found := s.Scan(o, test.next.Bytes(), nil).Anomalies
-			require.Len(t, found, 1)
-			require.Equal(t, test.want, anomaly{found[0].Kind, found[0].Offset, s.OffsetOf(found[0])})
-		})
-	}
 }
 
 // scanOn scans a response with an empty list, and prepares o for the next one.
@@ -216,14 +134,14 @@ func scanOn(o *pass.Options, records []byte) pass.Result {
 }
 
 func TestUndecidedBytesCountOnceTowardsTheEndOfTheDoubt(t *testing.T) {
-	o := pass.Options{Offset: 1, Hold: hold(100, math.MaxInt)}
+	o := pass.Options{Offset: 1, Hold: hold(100)}
 	o.Hold.ReplicaFetchBytes = 1500
 	scanOn(&o, batchtest.Log{plainAt(1), txnAt(2, 7).Size(1000)}.Bytes())
 	require.Empty(t, scanOn(&o, txnAt(3, 7).Bytes()).Kept)
 }
 
 func TestCorruptBatchMakesNoVerdictCertain(t *testing.T) {
-	o := pass.Options{Offset: 1, Hold: hold(100, math.MaxInt)}
+	o := pass.Options{Offset: 1, Hold: hold(100)}
 	o.Hold.ReplicaFetchBytes = 1500
 	res := scanOn(&o, withBadCRC(txnAt(1, 7), plainAt(2).Size(2000)))
 	require.Error(t, res.Err)
@@ -234,8 +152,7 @@ func TestCorruptBatchMakesNoVerdictCertain(t *testing.T) {
 }
 
 func TestSearchWithoutAnOutcomeIsNotRepeated(t *testing.T) {
-	o := pass.Options{Offset: 1, Hold: hold(4, 0)}
-	o.Hold.OutcomeOnly = true
+	o := pass.Options{Offset: 1, Hold: hold(4)}
 	for _, offset := range []int64{1, 2, 3, 1, 2, 3} {
 		require.Equal(t, offset, o.FetchOffset())
 		scanOn(&o, txnAt(offset, 7).Bytes())
@@ -245,43 +162,9 @@ func TestSearchWithoutAnOutcomeIsNotRepeated(t *testing.T) {
 
 // Another replica may still have the records, and omit their transaction from its list.
 func TestEmptiedBatchLeavesNoOutcome(t *testing.T) {
-	o := pass.Options{Offset: 1, Hold: hold(100, math.MaxInt)}
+	o := pass.Options{Offset: 1, Hold: hold(100)}
 	scanOn(&o, batchtest.Log{batchtest.Empty(1, 1).Txn(7), txnAt(2, 8), batchtest.Commit(3, 8)}.Bytes())
 
-	o.Hold.Outcomes.ChangeReplica()
 	o.Offset = 1
 	require.Empty(t, scanOn(&o, txnAt(1, 7).Bytes()).Kept)
-}
-
-func TestSearchWithoutACopyBeginsNoneWhenThereIsRoom(t *testing.T) {
-	o := pass.Options{Offset: 1, Hold: hold(100, math.MaxInt)}
-	o.Hold.OutcomeOnly = true
-	scanOn(&o, txnAt(1, 7).Bytes())
-
-	o.Hold.OutcomeOnly = false
-	scanOn(&o, txnAt(2, 7).Bytes())
-	scanOn(&o, batchtest.Commit(3, 7).Bytes())
-	require.EqualValues(t, 1, o.FetchOffset())
-}
-
-func TestSeekBackKeepsConfirmedAbortsAndTheEndOfTheDoubt(t *testing.T) {
-	o := pass.Options{Offset: 1, Hold: hold(100, math.MaxInt)}
-	scanOn(&o, batchtest.Log{txnAt(1, 7), batchtest.Abort(2, 7), txnAt(3, 8), batchtest.Commit(4, 8)}.Bytes())
-
-	o.Hold.Outcomes.ForgetListedAborts()
-	require.True(t, o.Hold.Outcomes.Aborted(1))
-
-	o.Offset = 3
-	scanOn(&o, txnAt(3, 8).Bytes())
-	require.Len(t, scanOn(&o, batchtest.Log{batchtest.Commit(4, 8), txnAt(5, 8)}.Bytes()).Kept, 1)
-}
-
-func TestDoubtBeginsAgainOnAnotherReplica(t *testing.T) {
-	o := pass.Options{Offset: 1, Hold: hold(100, math.MaxInt)}
-	o.Hold.ReplicaFetchBytes = 1500
-	require.Len(t, scanOn(&o, batchtest.Log{txnAt(1, 7), txnAt(2, 7).Size(2000)}.Bytes()).Kept, 2)
-	require.Len(t, scanOn(&o, txnAt(3, 8).Bytes()).Kept, 1, "the doubt is over")
-
-	o.Hold.Outcomes.ChangeReplica()
-	require.Empty(t, scanOn(&o, txnAt(4, 9).Bytes()).Kept)
 }

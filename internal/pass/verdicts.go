@@ -2,15 +2,17 @@ package pass
 
 import (
 	"slices"
+	"sort"
 
 	"example.com/readcommitted/abortset"
+	"example.com/readcommitted/batchdecode"
 )
 
 // scannedBatches holds consecutive batches of a scan. The last three slices have one element per batch.
 // While the batches wait in a MarkerWait, their verdicts are only the list's, and must not be applied.
 type scannedBatches struct {
-	input    input
-	start    int // the position of the first batch in input
+	records  []byte
+	start    int // the position of the first batch in records
 	memory   int // of the clone that these batches are a part of, or 0
 	batches  []scanned
 	headers  []abortset.Batch
@@ -22,17 +24,29 @@ func (sb *scannedBatches) end() int64 { return sb.headers[len(sb.headers)-1].Las
 
 func (sb *scannedBatches) size() int { return sizeOf(sb.batches) }
 
-func sizeOf(batches []scanned) (n int) {
-	for i := range batches {
-		n += int(batches[i].size)
+// sizeFrom returns the size of the batches that reach an offset.
+func (sb *scannedBatches) sizeFrom(offset int64) int64 {
+	return int64(sizeOf(sb.batches[indexOf(sb.headers, offset):]))
+}
+
+// indexOf returns the index of the first batch that reaches an offset.
+func indexOf(headers []abortset.Batch, offset int64) int {
+	return sort.Search(len(headers), func(i int) bool { return headers[i].LastOffset >= offset })
+}
+
+func sizeOf(batches []scanned) int {
+	if len(batches) == 0 {
+		return 0
 	}
-	return n
+	last := &batches[len(batches)-1]
+	return int(last.position + last.size - batches[0].position)
 }
 
 // needsMarker reports whether batch i has records of a transaction. Compaction can keep an emptied batch longer
-// than its marker.
+// than its marker. Kafka accepts a transactional batch without a producer ID, and writes no marker for it.
 func (sb *scannedBatches) needsMarker(i int) bool {
-	return sb.headers[i].Kind == abortset.Transactional && sb.batches[i].records != 0
+	h := &sb.headers[i]
+	return h.Kind == abortset.Transactional && h.ProducerID >= 0 && sb.batches[i].records != 0
 }
 
 // split returns the first n batches, and the others.
@@ -41,10 +55,10 @@ func (sb *scannedBatches) split(n int) (first, rest scannedBatches) {
 	return first, sb.slice(n, len(sb.headers), sb.start+first.size())
 }
 
-// slice returns the batches between two indexes. start is the position of the first in input.
+// slice returns the batches between two indexes. start is the position of the first in records.
 func (sb *scannedBatches) slice(from, to, start int) scannedBatches {
 	return scannedBatches{
-		input: sb.input, start: start, memory: sb.memory,
+		records: sb.records, start: start, memory: sb.memory,
 		batches: sb.batches[from:to], headers: sb.headers[from:to], verdicts: sb.verdicts[from:to],
 	}
 }
@@ -52,7 +66,7 @@ func (sb *scannedBatches) slice(from, to, start int) scannedBatches {
 // clone returns a copy that refers neither to the response nor to the scanner, whose memory may be reused.
 func (sb *scannedBatches) clone(memory int) scannedBatches {
 	return scannedBatches{
-		input: input{records: sb.input.copyOf(sb.start, sb.start+sb.size())}, memory: memory,
+		records: slices.Clone(sb.records[sb.start : sb.start+sb.size()]), memory: memory,
 		batches: slices.Clone(sb.batches), headers: slices.Clone(sb.headers), verdicts: slices.Clone(sb.verdicts),
 	}
 }
@@ -62,6 +76,21 @@ func (sb *scannedBatches) appendTo(o *Options, r *Result) {
 	earlier := len(r.Kept)
 	r.Kept = append(r.Kept, make([]Kept, sb.count(o, r))...)
 	sb.index(o, r, earlier)
+}
+
+// auditInto checks the markers among the batches against the verdicts of earlier ones.
+func (sb *scannedBatches) auditInto(audit *Audit, r *Result) {
+	for i := range sb.headers {
+		if h := &sb.headers[i]; h.Kind == abortset.Transactional && !sb.needsMarker(i) {
+			h.Kind = abortset.Plain // no marker has checked its verdict, which affects no record
+		}
+	}
+	known := len(r.Anomalies)
+	r.Anomalies = audit.ObserveAll(r.Anomalies, sb.headers, sb.verdicts)
+	for i := known; i < len(r.Anomalies); i++ {
+		// The batches may be of several responses, so their indexes would not be unique.
+		r.locate(i, sb.headers[r.Anomalies[i].Batch].BaseOffset)
+	}
 }
 
 // shouldKeep reports whether the batch may hold records to deliver.
@@ -118,10 +147,10 @@ func (sb *scannedBatches) index(o *Options, r *Result, kept int) {
 			k.Compressed = b.compressed
 			k.Control = v == abortset.Control
 			k.skipCRC = o.SkipCRC
-			k.Batch = sb.input.batchAt(at, int(b.size))
+			k.Batch = batchdecode.Restore(sb.records[at : at+int(b.size)])
 			kept++
 		case v == abortset.Drop && o.Aborted:
-			r.Aborted = append(r.Aborted, sb.input.batchAt(at, int(b.size)))
+			r.Aborted = append(r.Aborted, batchdecode.Restore(sb.records[at:at+int(b.size)]))
 		}
 
 		// Aborted, empty and control batches advance the offset too, or a response with only those would repeat

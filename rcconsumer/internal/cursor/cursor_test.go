@@ -7,8 +7,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"example.com/readcommitted/internal/broker"
-	"example.com/readcommitted/internal/pass"
-	"example.com/readcommitted/internal/testkit/batchtest"
 )
 
 var start = time.Unix(1000, 0)
@@ -16,7 +14,7 @@ var start = time.Unix(1000, 0)
 // compacted returns a cursor at offset 10 that knows the log to be empty up to 20.
 func compacted(t *testing.T) *Cursor {
 	t.Helper()
-	c := new(New())
+	c := new(New(nil))
 	c.SeekTo(10, 3)
 	require.Equal(t, CheckTail, c.OnEmpty(Empty{End: 20}, start))
 	require.True(t, c.StartCheck())
@@ -39,7 +37,7 @@ func TestTransitions(t *testing.T) {
 		apply func(*Cursor)
 		want  result
 	}{
-		"Advance":              {func(c *Cursor) { c.Advance(15, 3, pass.Undecided{}) }, result{Fetching, 15, 0, false, true, true}},
+		"Advance":              {func(c *Cursor) { c.Advance(15, 3) }, result{Fetching, 15, 0, false, true, true}},
 		"Invalidate":           {(*Cursor).Invalidate, result{Fetching, 10, 0, true, true, true}},
 		"Rewind":               {func(c *Cursor) { c.Rewind(5, 2) }, result{Fetching, 5, 0, true, true, true}},
 		"Rewind without epoch": {func(c *Cursor) { c.Rewind(5, -1) }, result{Fetching, 5, 0, true, false, true}},
@@ -59,25 +57,8 @@ func TestTransitions(t *testing.T) {
 	}
 }
 
-// The first replica has compacted offsets 5 and 6 away. The second may still have an abort marker
-// there, whose index entry hides the transaction at 7.
-func TestOnlyTheDoubtStartsOverOnAnotherReplica(t *testing.T) {
-	txn := func(offset, producer int64) batchtest.Batch { return batchtest.Data(offset, offset).Txn(producer) }
-	c := new(New())
-	held := func(offset int64, response batchtest.Log, list ...int64) bool {
-		o := pass.Options{Offset: offset, Hold: pass.Hold{Below: 10, CopyBytes: 1000, Outcomes: c.Outcomes()}}
-		res := new(pass.Scanner).Scan(o, response.Bytes(), batchtest.Aborted(list...))
-		require.NoError(t, res.Err)
-		return res.Undecided.Pending()
-	}
-	require.False(t, held(1, batchtest.Log{txn(1, 8), batchtest.Commit(2, 8), txn(3, 7), batchtest.Commit(4, 7), txn(7, 7)}, 7, 7))
-	c.ChangeBroker()
-	require.True(t, held(8, batchtest.Log{txn(8, 7)}))
-	require.False(t, held(3, batchtest.Log{txn(3, 7)}), "its outcome is known")
-}
-
 func TestOnlyASeekEndsAStop(t *testing.T) {
-	c := New()
+	c := New(nil)
 	c.SeekTo(10, -1)
 	c.Stop()
 	for _, step := range []struct {
@@ -85,13 +66,13 @@ func TestOnlyASeekEndsAStop(t *testing.T) {
 		want  State
 	}{
 		{func() { c.Rewind(4, -1) }, Fetching},
-		{func() { c.Advance(9, -1, pass.Undecided{}) }, Fetching},
-		{func() { c.Advance(12, -1, pass.Undecided{}) }, Stopped},
+		{func() { c.Advance(9, -1) }, Fetching},
+		{func() { c.Advance(12, -1) }, Stopped},
 		{func() { c.Rewind(10, -1) }, Stopped},
 		{func() { c.AwaitReset(); c.Resume() }, Stopped},
 		{func() { c.Reset(50, -1) }, Stopped},
 		{func() { c.SeekTo(50, -1) }, Fetching},
-		{func() { c.Advance(60, -1, pass.Undecided{}) }, Fetching},
+		{func() { c.Advance(60, -1) }, Fetching},
 	} {
 		step.apply()
 		require.Equal(t, step.want, c.State(), "at offset %d", c.Offset())
@@ -112,7 +93,7 @@ func TestEmptyResponses(t *testing.T) {
 		"always after others": {Empty{End: 20, Displaced: true}, Unserved, true, false},
 	} {
 		t.Run(name, func(t *testing.T) {
-			c, later := New(), start.Add(maxDisplaced)
+			c, later := New(nil), start.Add(maxDisplaced)
 			c.SeekTo(10, -1)
 			c.OnEmpty(test.empty, start)
 			require.Equal(t, test.effect, c.OnEmpty(test.empty, later))
@@ -124,7 +105,7 @@ func TestEmptyResponses(t *testing.T) {
 }
 
 func TestUnexplainedEmptyProbeIsNotRepeated(t *testing.T) {
-	c, later := New(), start.Add(maxDisplaced)
+	c, later := New(nil), start.Add(maxDisplaced)
 	c.SeekTo(10, -1)
 	c.OnEmpty(Empty{End: 20, Displaced: true}, start)
 	c.OnEmpty(Empty{End: 20, Displaced: true}, later)

@@ -29,6 +29,7 @@ type Budget struct {
 	// undecided is the bytes of batches that wait for another response. They are no part of held, because they
 	// must not keep that response from being requested. See Limit.
 	undecided atomic.Int64
+	waits     *WaitPool // nil unless the process shares the memory for them
 
 	mu        sync.Mutex
 	reserved  int64 // bytes reserved by requests in flight
@@ -53,9 +54,9 @@ type Budget struct {
 // other such requests waiting.
 const largeRequestTimeout = 500 * time.Millisecond
 
-// NewBudget returns a budget. maxConcurrent is the value of kgo.MaxConcurrentFetches.
-func NewBudget(limit int64, maxConcurrent int) *Budget {
-	b := &Budget{limit: limit, slots: max(1, maxConcurrent), onDemand: maxConcurrent == 0, away: make(map[chan<- struct{}]bool)}
+// NewBudget returns a budget. maxConcurrent is the value of kgo.MaxConcurrentFetches. waits may be nil.
+func NewBudget(limit int64, maxConcurrent int, waits *WaitPool) *Budget {
+	b := &Budget{limit: limit, waits: waits, slots: max(1, maxConcurrent), onDemand: maxConcurrent == 0, away: make(map[chan<- struct{}]bool)}
 	if maxConcurrent < 0 {
 		b.slots = math.MaxInt
 	}
@@ -285,34 +286,7 @@ func (b *Budget) Ample() bool {
 	return b.responses < b.slots && b.held <= b.limit/4
 }
 
-// minUndecidedBytes is the least value of undecidedExtra.
-const minUndecidedBytes = 1 << 20
-
-// undecidedExtra returns the bytes of undecided batches that are no part of the limit.
-func (b *Budget) undecidedExtra() int64 { return max(b.limit/10, minUndecidedBytes) }
-
-// Limit returns the bytes for responses. Undecided batches can borrow up to half of them.
-func (b *Budget) Limit() int64 {
-	return b.limit - min(b.limit/2, max(0, b.undecided.Load()-b.undecidedExtra()))
-}
-
 func (b *Budget) freeLocked() int64 { return b.Limit() - b.held - b.reserved }
-
-// UndecidedRoom returns the bytes by which the undecided batches may grow. Only a partition that is
-// searching gets the last of them, so that those which wait cannot take the room that it needs.
-func (b *Budget) UndecidedRoom(searching bool) int64 {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	used := b.undecided.Load()
-	room := b.undecidedExtra() + max(0, min(b.limit/2, b.limit-b.held-b.reserved)) - used
-	if !searching && used > 0 {
-		room -= minUndecidedBytes
-	}
-	return min(math.MaxInt32/4, max(0, room))
-}
-
-// AddUndecided charges undecided batches, or frees them if n is negative.
-func (b *Budget) AddUndecided(n int) { b.undecided.Add(int64(n)) }
 
 // Slots returns the limit on requests in flight plus buffered responses.
 func (b *Budget) Slots() int { return b.slots }
@@ -335,6 +309,7 @@ type Lease struct {
 	bytes     int64
 	slots     int // 0 for read-ahead, otherwise 1
 	large     bool
+	waited    atomic.Int64    // the part of bytes that counts in the WaitPool
 	waiter    chan<- struct{} // set by ReserveLive
 	estimated bool            // see RetainedSize
 	LiveOnly  bool            // the request was only for live partitions
@@ -424,6 +399,7 @@ func (l *Lease) Release() {
 	b.responses -= l.slots
 	b.wakeLocked()
 	b.mu.Unlock()
+	b.waits.add(-l.waited.Load())
 	l.Buffer.Release()
 	l.MarkPolled()
 	if l.OnRelease != nil {

@@ -18,7 +18,7 @@ func reserve(t *testing.T, b *Budget, size int64) *Lease {
 }
 
 func TestResponseIsBufferedUntilLastRelease(t *testing.T) {
-	b, releases := NewBudget(100, -1), 0
+	b, releases := NewBudget(100, -1, nil), 0
 	l := reserve(t, b, 100)
 	require.True(t, l.Fill(95))
 	l.OnRelease = func() { releases++ }
@@ -36,7 +36,7 @@ func TestResponseIsBufferedUntilLastRelease(t *testing.T) {
 }
 
 func TestFetchersAreAdmittedInOrder(t *testing.T) {
-	b := NewBudget(100, 1)
+	b := NewBudget(100, 1, nil)
 	inFlight := reserve(t, b, 10)
 	first, second := make(chan struct{}, 1), make(chan struct{}, 1)
 	l, _ := b.Reserve(first, 10, 0)
@@ -51,9 +51,9 @@ func TestFetchersAreAdmittedInOrder(t *testing.T) {
 }
 
 func TestOversizedResponseNeedsEmptyBufferOrReservation(t *testing.T) {
-	require.True(t, reserve(t, NewBudget(100, -1), 10).Fill(500))
+	require.True(t, reserve(t, NewBudget(100, -1, nil), 10).Fill(500))
 
-	b := NewBudget(100, -1)
+	b := NewBudget(100, -1, nil)
 	first := reserve(t, b, 10)
 	require.True(t, first.Fill(10))
 	require.False(t, reserve(t, b, 10).Fill(500))
@@ -73,7 +73,7 @@ func TestIndexEstimateIsCorrectedAfterScan(t *testing.T) {
 		}
 	}
 	part := log.Partition(nil)
-	b := NewBudget(1<<20, -1)
+	b := NewBudget(1<<20, -1, nil)
 	l := reserve(t, b, 1<<20)
 	l.Fill(l.RetainedSize(&kmsg.FetchResponse{Topics: []kmsg.FetchResponseTopic{{Partitions: []kmsg.FetchResponseTopicPartition{*part}}}}))
 	l.ChargeIndex(part.RecordBatches, make([]pass.Kept, len(log)))
@@ -83,7 +83,7 @@ func TestIndexEstimateIsCorrectedAfterScan(t *testing.T) {
 }
 
 func TestLiveRequestKeepsItsFetchersPlaceButHoldsUpNoOther(t *testing.T) {
-	b := NewBudget(100, -1)
+	b := NewBudget(100, -1, nil)
 	first, second := make(chan struct{}, 1), make(chan struct{}, 1)
 	admits := func(wake chan struct{}) *Lease {
 		l, _ := b.Reserve(wake, 100, 0)
@@ -105,7 +105,7 @@ func TestLiveRequestKeepsItsFetchersPlaceButHoldsUpNoOther(t *testing.T) {
 
 func TestUndecidedBatchesBorrowHalfOfTheLimit(t *testing.T) {
 	const mib = 1 << 20
-	b := NewBudget(100*mib, -1)
+	b := NewBudget(100*mib, -1, nil)
 	require.EqualValues(t, 60*mib, b.UndecidedRoom(false))
 	b.AddUndecided(59 * mib)
 	require.Zero(t, b.UndecidedRoom(false))

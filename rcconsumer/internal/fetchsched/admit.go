@@ -75,10 +75,8 @@ func (s *Schedule) scope() (Scope, Wait) {
 	case s.displaced && !s.snap.liveBufferFull():
 		// Backlogs have kept a live record out of the last response, and could fill the following ones too.
 		return LiveCheck, Wait{}
-	case full == "" && s.search.turn == searchesTurn:
-		// Delay sends no ordinary plan that skips searches during their turn, so without this the fetcher would spin
-		// and the searches starve.
-		return Search, Wait{}
+	case full == "" && s.markers.focused():
+		return MarkerRead, Wait{}
 	case full == "":
 		return AllPartitions, Wait{}
 	case s.markerReadDue():
@@ -148,10 +146,6 @@ func (s *Schedule) AdmitLive() (a Admission, due bool) {
 func (s *Schedule) Delay() (wait Wait, delayed bool) {
 	now, plan := s.snap.Now, &s.plan
 	switch {
-	case plan.scope == Search || plan.skippedSearches > 0:
-		// Planned may have passed the turn to the other scope, and the fetcher then plans again at once. Sending this
-		// plan would starve the searches, and a wait would stall partitions that have a backlog.
-		return Wait{}, (s.search.turn == searchesTurn) != (plan.scope == Search)
 	case plan.lookAhead || plan.skippedLookAhead || plan.scope == MarkerRead:
 		// These plans leave out partitions that are due, so they must not wait. If a marker or a seek has emptied one,
 		// the idle wait would stall those partitions.

@@ -1,6 +1,6 @@
 package fetchsched
 
-// With RequireMarkers, a partition may need a marker beyond the LSO, which only a request at read_uncommitted
+// A partition may need a marker beyond the LSO, which only a request at read_uncommitted
 // returns. The isolation level is per request, so such partitions get one of their own: a look-ahead. It takes the
 // place of a plan that has skipped them, with the same scope and limits. The two kinds take turns, and neither
 // waits for new records while a look-ahead is due. Each scope has its own turns, or the requests for live
@@ -8,7 +8,7 @@ package fetchsched
 
 // LookAheadPlan returns an empty plan to replace pl, if it is the turn of a look-ahead.
 func (s *Schedule) LookAheadPlan(pl *Plan) (next Plan, due bool) {
-	next = Plan{now: pl.now, scope: pl.scope, lookAhead: true, live: pl.HasLive(), stalled: pl.stalled, leavesStalled: pl.leavesStalled}
+	next = Plan{now: pl.now, scope: pl.scope, lookAhead: true, live: pl.HasLive(), stalled: pl.stalled, leavesStalled: pl.leavesStalled, focused: pl.focused}
 	// An empty plan is not sent, so it would never pass the turn back, and the fetcher would spin.
 	return next, pl.skippedLookAhead && (!s.lookedAhead[pl.scope] || pl.empty())
 }

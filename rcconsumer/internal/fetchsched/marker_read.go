@@ -1,12 +1,23 @@
 package fetchsched
 
-// With RequireMarkers, a partition is stalled if it has no records for polls until it has read on to a distant
+import "time"
+
+// A partition is stalled if it has no records for polls until it has read on to a distant
 // marker. Ordinary requests follow the application's progress through the other backlogs, so a marker that is
 // 40 responses away would take 40 such rounds. While the buffer is full, stalled partitions therefore get requests
 // of scope MarkerRead. Those add nothing to the buffer until one has the marker.
 //
 // A stalled partition is not simply fetched with the live ones. It would displace their records, and the response
 // with its marker would take their room until polls had returned all the records that have waited.
+//
+// If many stalled partitions advanced in step, the application would get nothing until all had been read to their
+// markers. So after an ordinary response with hardly any records for polls, MarkerReads briefly focus on the first few.
+
+const (
+	focusPartitions = 2
+	// maxFocus bounds how long the others wait. A focus also takes no longer than the ordinary request before it.
+	maxFocus = time.Second
+)
 
 // maxMarkerReadBytes limits a MarkerRead, because the other partitions wait for its response.
 const maxMarkerReadBytes = 2 << 20
@@ -15,6 +26,8 @@ const maxMarkerReadBytes = 2 << 20
 type markerReads struct {
 	bufferedBytes int64 // of the responses that had records for polls
 	fruitless     bool  // one has failed or made no progress, so a repeat could be a busy loop
+	// focusLeft is the time that remains of a focus. There is none unless it is positive.
+	focusLeft time.Duration
 }
 
 func (m *markerReads) record(plan *Plan, r *Result) {
@@ -22,13 +35,24 @@ func (m *markerReads) record(plan *Plan, r *Result) {
 	case plan.scope == AllPartitions && r.Outcome == Handled:
 		// The buffer has had room. Without this reset, one failure or marker would end the MarkerReads for good.
 		*m = markerReads{}
+		if r.StalledBytes > r.Bytes*7/8 && plan.backlogs+plan.unknownEnds > focusPartitions {
+			m.focusLeft = clamp(r.EndedAt.Sub(r.SentAt), 1, maxFocus)
+		}
 	case plan.scope != MarkerRead:
 	case r.Outcome != Handled || !r.Progressed:
 		m.fruitless = true
 	case r.Buffered:
 		m.bufferedBytes += r.Bytes
+	default:
+		m.focusLeft -= max(1, r.EndedAt.Sub(r.SentAt))
 	}
 }
+
+// focused reports whether the next request is a MarkerRead even if the buffer has room.
+func (m *markerReads) focused() bool { return m.focusLeft > 0 && !m.fruitless && m.bufferedBytes == 0 }
+
+// Focused reports whether the plan has only the first stalled partitions. Offer those first that have waited longest.
+func (pl *Plan) Focused() bool { return pl.focused }
 
 // mayExceedBudget reports whether a MarkerRead is admitted beyond BufferBytes. Only one such response may
 // stay in the buffer, until an ordinary request has shown that the budget has room again.

@@ -112,3 +112,20 @@ func TestMinBytesFollowsTheConsumersOwnLimits(t *testing.T) {
 		require.Equal(t, test.want, f.next().MinBytes, name)
 	}
 }
+
+func TestStalledPartitionsTakeTurnsWhileThePollsGetNothing(t *testing.T) {
+	waiting := Partition{Backlog: true, Stalled: true, Waits: true}
+	f := newFetcher(backlog, waiting, waiting, waiting)
+	f.finish(f.next(), 30*ms, Result{Progressed: true, Bytes: miB, StalledBytes: miB})
+	for range 3 {
+		d := f.next()
+		require.Equal(t, []int{1, 2}, d.selected)
+		f.finish(d, 10*ms, Result{Progressed: true})
+	}
+
+	d := f.next()
+	require.Len(t, d.selected, 4, "the focus has taken as long as the ordinary request")
+	f.finish(d, 30*ms, Result{Progressed: true, Bytes: miB, StalledBytes: miB})
+	f.respond(Result{Progressed: true, Buffered: true, Bytes: miB})
+	require.Len(t, f.next().selected, 4, "a marker has ended it")
+}

@@ -18,17 +18,12 @@ const (
 	// LiveCheck is for the live partitions too. It does not wait for records, because the backlog
 	// may soon need the connection.
 	LiveCheck
-	// Search is for partitions that search, if AllPartitions has no room for them; see search.go.
-	Search
-	// MarkerRead is for stalled partitions, while the buffer is full; see marker_read.go.
+	// MarkerRead is for stalled partitions; see marker_read.go.
 	MarkerRead
 )
 
 // LiveOnly reports whether the scope is limited to live partitions.
 func (s Scope) LiveOnly() bool { return s == LivePoll || s == LiveCheck }
-
-// readsOn reports whether the scope is limited to partitions that read on for the outcome of a transaction.
-func (s Scope) readsOn() bool { return s == Search || s == MarkerRead }
 
 // Partition describes a partition that has a valid fetch offset, and is neither paused nor read ahead.
 type Partition struct {
@@ -49,6 +44,8 @@ type Partition struct {
 	Failing bool
 	// LookAhead is set if it must be fetched at read_uncommitted; see look_ahead.go.
 	LookAhead bool
+	// Waits is set if it has batches that wait for a marker.
+	Waits bool
 	// Stalled is set if it has nothing for a poll before a marker that may be far away; see marker_read.go.
 	Stalled bool
 	// Overdue is set if it has a backlog, and a wait for markers has held back records of an earlier response.
@@ -59,16 +56,6 @@ type Partition struct {
 	BatchBytes      int64 // the mean in its latest response with records; 0 before the first
 	// Earned is the size that it may fetch in spite of Buffer.PartitionShare. It starts over at each pause.
 	Earned int64
-	// Search is zero unless it searches. It then has a backlog, and is neither live nor a probe.
-	Search SearchStep
-}
-
-// SearchStep is the next request of a partition that searches for the outcome of a large transaction.
-type SearchStep struct {
-	Bytes   int64 // the size that it wants; Plan.Add changes that to its limit
-	Missing int64 // the size that is certain to decide the transaction
-	Limit   int64 // its ordinary limit
-	NoCopy  bool  // set by Plan.Add if the batches are to be fetched again once their outcome is known
 }
 
 const (
@@ -109,18 +96,17 @@ type Plan struct {
 	noProbe, postponedProbe bool
 	// With leavesStalled, a request for live partitions leaves the stalled ones to a MarkerRead.
 	leavesStalled bool
+	focused       bool // it is a MarkerRead for at most focusPartitions
 
 	// Of the selected partitions:
-	partitions, backlogs, unknownEnds, searches    int
-	batchBytes                                     int64 // the largest
-	earned                                         int64 // the lowest
-	probe, peek, responseAwaited, overdue, failing bool
-	search                                         searchRoom
+	partitions, backlogs, unknownEnds                     int
+	batchBytes                                            int64 // the largest
+	earned                                                int64 // the lowest
+	probe, peek, responseAwaited, overdue, failing, waits bool
 
 	// Of the skipped ones:
 	skippedFull      bool
 	skippedLookAhead bool      // one could be in a look-ahead
-	skippedSearches  int       // each could be in a request of scope Search
 	retryAt          time.Time // the first end of a backoff; zero if none
 
 	live    bool // a selected or skipped partition is live
@@ -133,6 +119,15 @@ func NewPlan(now time.Time, scope Scope, parked bool) Plan {
 	return Plan{now: now, scope: scope, parked: parked}
 }
 
+// NewPlan is like the function, and gives the plan its turn for probes and stalled partitions.
+func (s *Schedule) NewPlan(scope Scope, parked bool) Plan {
+	pl := NewPlan(s.snap.Now, scope, parked)
+	pl.noProbe = s.probeTurnOver()
+	pl.leavesStalled = s.markers.mayExceedBudget() // otherwise that request may not be admitted
+	pl.focused = scope == MarkerRead && s.markers.focused()
+	return pl
+}
+
 // Add reports whether the request gets a partition. A probe replaces the partitions so far, and
 // ends the plan.
 func (pl *Plan) Add(p *Partition) (selected bool) {
@@ -141,17 +136,13 @@ func (pl *Plan) Add(p *Partition) (selected bool) {
 	// One that needs a probe would take over the request.
 	stalled := p.Stalled && !p.Probe && !p.Full && !p.BackoffUntil.After(pl.now)
 	pl.stalled = pl.stalled || stalled
-	if pl.search.ordinary {
-		// A request with a search has failed, perhaps for its size, and the same request would fail forever.
-		p.Search = SearchStep{}
-	}
 
 	switch {
-	case pl.scope.LiveOnly() && (!p.Live || p.Buffered), pl.scope == Search && p.Search.Bytes == 0:
+	case pl.scope.LiveOnly() && (!p.Live || p.Buffered):
 		// A request for live partitions bypasses the full buffer, so it must add neither a backlog nor more records to
 		// a partition that already has some.
 		return false
-	case pl.scope == MarkerRead && !stalled:
+	case pl.scope == MarkerRead && !stalled, pl.focused && pl.partitions == focusPartitions:
 		return false
 	case pl.scope.LiveOnly() && stalled && pl.leavesStalled:
 		// It is live at the LSO, but looks far beyond that, and would take the room of the other live partitions.
@@ -168,9 +159,6 @@ func (pl *Plan) Add(p *Partition) (selected bool) {
 		// The isolation level is per request. An ordinary partition must not be read at read_uncommitted, and at
 		// read_committed a look-ahead would never reach its marker.
 		pl.skippedLookAhead = pl.skippedLookAhead || p.LookAhead
-		return false
-	case p.Search.Bytes > 0 && !pl.addSearch(p):
-		pl.skippedSearches++
 		return false
 	case p.Probe && pl.noProbe:
 		// A long series of probes would keep all other partitions waiting.
@@ -194,6 +182,7 @@ func (pl *Plan) Add(p *Partition) (selected bool) {
 	pl.batchBytes = max(pl.batchBytes, p.BatchBytes)
 	pl.responseAwaited = pl.responseAwaited || p.ResponseAwaited
 	pl.failing = pl.failing || p.Failing
+	pl.waits = pl.waits || p.Waits
 	pl.overdue = pl.overdue || p.Overdue
 	return true
 }
@@ -210,15 +199,12 @@ func (pl *Plan) Peek() bool { return pl.peek }
 // ReadsUncommitted reports whether the request is at read_uncommitted, whatever the consumer's isolation level.
 func (pl *Plan) ReadsUncommitted() bool { return pl.peek || pl.lookAhead }
 
-// Dedicated reports whether the plan is a probe, a search, a MarkerRead or a look-ahead. It then uses no fetch session, in which
+// Dedicated reports whether the plan is a probe, a MarkerRead or a look-ahead. It then uses no fetch session, in which
 // the broker would choose the order, and its response says nothing about the other partitions.
-func (pl *Plan) Dedicated() bool { return pl.probe || pl.scope.readsOn() || pl.lookAhead }
+func (pl *Plan) Dedicated() bool { return pl.probe || pl.scope == MarkerRead || pl.lookAhead }
 
 // HasBacklog reports whether a selected partition has a backlog.
 func (pl *Plan) HasBacklog() bool { return pl.backlogs > 0 }
-
-// HasSearch reports whether a selected partition may exceed its ordinary limit. After a failure, none will.
-func (pl *Plan) HasSearch() bool { return pl.searches > 0 }
 
 // HasLive reports whether the broker has a live partition. The fetcher must then take a step when
 // the polls reach the next multiple of LiveCheckPolls.
@@ -226,17 +212,17 @@ func (pl *Plan) HasLive() bool { return pl.live || pl.parked }
 
 // Idle reports whether the selected partitions only wait for new records.
 func (pl *Plan) Idle() bool {
-	return pl.backlogs == 0 && !pl.probe && !pl.postponedProbe && !pl.responseAwaited && pl.skippedSearches == 0 && !pl.skippedLookAhead
+	return pl.backlogs == 0 && !pl.probe && !pl.postponedProbe && !pl.responseAwaited && !pl.skippedLookAhead
 }
 
 // takesTurns reports whether the request alternates with those of other partitions.
 func (pl *Plan) takesTurns() bool {
-	return pl.scope.readsOn() || pl.skippedSearches > 0 || pl.skippedLookAhead
+	return pl.scope == MarkerRead || pl.skippedLookAhead
 }
 
 // caughtUp is like Idle, but false if a selected partition may have a backlog.
 func (pl *Plan) caughtUp() bool { return pl.Idle() && pl.unknownEnds == 0 }
 
 // empty reports whether a request would fetch nothing. Parked partitions need one to get their new records, but a
-// Search or a MarkerRead has no fetch session, and so does not include them.
-func (pl *Plan) empty() bool { return pl.partitions == 0 && (!pl.parked || pl.scope.readsOn()) }
+// MarkerRead has no fetch session, and so does not include them.
+func (pl *Plan) empty() bool { return pl.partitions == 0 && (!pl.parked || pl.scope == MarkerRead) }

@@ -15,8 +15,8 @@ import (
 type world struct {
 	*fetcher
 	random *rand.Rand
-	// With requireMarkers, partitions look ahead and never search.
-	requireMarkers bool
+	// With transactions, partitions look ahead and stall.
+	transactions bool
 }
 
 func oneOf[T any](w *world, values ...T) T { return values[w.random.IntN(len(values))] }
@@ -29,7 +29,7 @@ func eachHistory(t *testing.T, test func(*world)) {
 	defer func() { t.Log("last seed:", seed) }()
 	for _, seed = range testseed.Series(t, 3000) {
 		w := &world{fetcher: newFetcher(), random: rand.New(rand.NewPCG(seed, 0))}
-		w.requireMarkers = oneOf(w, false, false, true)
+		w.transactions = oneOf(w, false, true)
 		w.MaxWait = oneOf(w, 10*ms, 500*ms, time.Hour)
 		w.MinBytes = oneOf[int64](w, 1, miB)
 		w.MaxBytes = oneOf[int64](w, 1, miB, DefaultMaxBytes)
@@ -61,16 +61,15 @@ func (w *world) change() {
 	w.ReadAhead = oneOf(w, ReadAhead{}, ReadAhead{Running: true, Anywhere: true, LinkBytes: miB}, ReadAhead{QuotaBytes: 1})
 	w.Buffer = oneOf(w, w.Buffer, Buffer{}, Buffer{Responses: 2, Bytes: 2 * miB, UnpolledBytes: miB, AnyPaused: w.rarely()})
 	w.Buffer.LiveBytes = oneOf[int64](w, 0, 0, miB)
-	w.Buffer.UndecidedRoom = oneOf[int64](w, 0, 10*miB)
 	if w.rarely() {
 		w.Changes.Add(w.Now, !w.rarely())
 	}
 	w.partitions = nil
 	for range w.random.IntN(5) {
-		p := oneOf(w, live, backlog, full, searching, Partition{Live: true, EndUnknown: true, ResponseAwaited: w.rarely(), Probe: w.rarely()})
-		if w.requireMarkers {
-			p.Search = SearchStep{}
+		p := oneOf(w, live, backlog, full, Partition{Live: true, EndUnknown: true, ResponseAwaited: w.rarely(), Probe: w.rarely()})
+		if w.transactions {
 			p.LookAhead = !p.Probe && oneOf(w, false, true)
+			p.Waits = p.LookAhead || w.rarely()
 			p.Stalled = !p.Buffered && (p.Backlog || p.LookAhead) && oneOf(w, false, true)
 		}
 		if w.rarely() {
@@ -81,9 +80,9 @@ func (w *world) change() {
 }
 
 func (w *world) result() Result {
-	r := Result{Progressed: w.rarely(), Displaced: w.rarely(), Cancelled: w.rarely(), Searched: oneOf[int64](w, 0, miB), Decided: w.rarely(), Bytes: oneOf[int64](w, 0, miB)}
-	if w.requireMarkers {
-		r.Searched = 0
+	r := Result{Progressed: w.rarely(), Displaced: w.rarely(), Cancelled: w.rarely(), Bytes: oneOf[int64](w, 0, miB)}
+	if w.transactions && w.rarely() {
+		r.StalledBytes = r.Bytes
 	}
 	if w.rarely() {
 		r.Outcome = oneOf(w, Discarded, SessionLost, Rejected, Failed, TimedOut, TooSlow)
@@ -128,17 +127,9 @@ func TestBacklogIsFetchedSoonAfterTheBufferHasRoom(t *testing.T) {
 	})
 }
 
-func TestSearchContinuesSoonAfterTheBufferHasRoom(t *testing.T) {
-	eachHistory(t, func(w *world) {
-		w.Buffer = Buffer{LiveBytes: w.Buffer.LiveBytes}
-		w.partitions = slices.DeleteFunc(w.partitions, func(p Partition) bool { return p.Search.Bytes > 0 || p.LookAhead })
-		require.Less(t, w.timeToFetch(t, searching), 520*ms, "the longest backoff or throttle")
-	})
-}
-
 func TestLookAheadIsSentSoonAfterTheBufferHasRoom(t *testing.T) {
 	eachHistory(t, func(w *world) {
-		if !w.requireMarkers {
+		if !w.transactions {
 			return
 		}
 		w.Buffer = Buffer{LiveBytes: w.Buffer.LiveBytes}
@@ -163,7 +154,7 @@ func TestNoScheduleSpins(t *testing.T) {
 			if d.sent {
 				w.finish(d, 0, result)
 			}
-			if d.lookAhead && result.Outcome == Handled { // its partitions pace themselves
+			if d.lookAhead && (result.Outcome == Handled || result.Outcome == Rejected) { // its partitions pace themselves
 				for _, i := range d.selected {
 					w.partitions[i].BackoffUntil = w.Now.Add(500 * ms)
 				}

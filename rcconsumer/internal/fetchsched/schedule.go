@@ -53,8 +53,7 @@ type Schedule struct {
 
 	// fullSince is when the buffer became full, or zero if it is not.
 	fullSince time.Time
-	// wasSlow is set if the buffer was full until this snapshot, and the application slow. It lasts
-	// while searches take turns.
+	// wasSlow is set if the buffer was full until this snapshot, and the application slow.
 	wasSlow bool
 	// livePollAt is the earliest time of a LivePoll. It has a meaning only with fullSince.
 	livePollAt time.Time
@@ -68,7 +67,6 @@ type Schedule struct {
 	probingSince time.Time
 	// plannedPolls is Snapshot.Polls at the latest plan.
 	plannedPolls uint64
-	search       searchTurns
 	markers      markerReads
 	growth       prefetchGrowth
 
@@ -138,8 +136,7 @@ func (s *Schedule) Observe(snap Snapshot) {
 
 	switch {
 	case snap.BufferFull() == "":
-		// Searches must not use up the note that the application is slow, or one backlog could fill the next response.
-		s.wasSlow = s.slowFor() >= slowAfter || (s.wasSlow && s.search.takingTurns())
+		s.wasSlow = s.slowFor() >= slowAfter
 		s.fullSince = time.Time{}
 	case s.fullSince.IsZero():
 		s.fullSince = snap.Now
@@ -156,7 +153,9 @@ func (s *Schedule) Planned(plan Plan) {
 	s.plan = plan
 	s.plannedPolls = s.snap.Polls
 	s.displaced = false // even if the plan is empty, or LiveChecks would repeat and starve the backlogs
-	s.search.planned(&plan)
+	if plan.focused && plan.empty() {
+		s.markers.focusLeft = 0 // no response would end it, and the fetcher would spin
+	}
 }
 
 // Outcome says how a request has ended.
@@ -184,14 +183,13 @@ type Result struct {
 	Oversized int64 // its size, if one batch has made it exceed Request.Reserved; otherwise 0
 
 	// For one that was Handled:
-	Bytes      int64         // of records
-	Progressed bool          // a fetch offset has advanced, or the leader has named a read replica
-	Displaced  bool          // other partitions have kept the records of a live one out of it
-	Searched   int64         // the part of Bytes from partitions that search on
-	Decided    bool          // a partition of it has advanced, and not only within a search
-	Buffered   bool          // it has records for polls
-	Awaited    time.Duration // how long the application has waited for records during the request
-	QuotaPause time.Duration // not 0 while read-ahead has used up a quota
+	Bytes        int64         // of records
+	Progressed   bool          // a fetch offset has advanced, or the leader has named a read replica
+	Displaced    bool          // other partitions have kept the records of a live one out of it
+	StalledBytes int64         // the part of Bytes from partitions that have no records for polls before a marker
+	Buffered     bool          // it has records for polls
+	Awaited      time.Duration // how long the application has waited for records during the request
+	QuotaPause   time.Duration // not 0 while read-ahead has used up a quota
 }
 
 // Done records the result of the request of this step. It reports whether that counts as a failure
@@ -211,7 +209,7 @@ func (s *Schedule) Done(req *Request, r *Result) (failed bool) {
 		s.responded(r)
 	case Rejected:
 		s.responded(r)
-		failed = !r.Cancelled
+		failed = !r.Cancelled && !s.plan.lookAhead // its partitions pause their look-aheads, and the others are fine
 	case TimedOut, TooSlow:
 		// On a slow link, a request of the same size would time out forever.
 		largest := min(req.MaxBytes.Value, int64(max(1, s.plan.partitions))*req.PartitionBytes.Value)
@@ -225,10 +223,6 @@ func (s *Schedule) Done(req *Request, r *Result) (failed bool) {
 	if failed {
 		s.failures++
 		s.hold(r.EndedAt.Add(max(minFailureBackoff, s.snap.RetryBackoff(s.failures))), holdCause{FailureBackoff, UntilRetry})
-	}
-	// The response may have been too large for a proxy or kgo.BrokerMaxReadBytes, and so would each retry.
-	if failed && s.plan.HasSearch() {
-		s.search.ordinaryUntil = s.heldUntil.Add(ordinaryAfterFailure)
 	}
 	return failed
 }
@@ -258,16 +252,14 @@ func (s *Schedule) handled(req *Request, r *Result) {
 		s.growth.record(r, s.snap.shareOf(s.snap.MaxPrefetchBytes))
 	}
 	s.recordProbing(r.SentAt)
-	s.search.measure(&s.plan, req, r, s.snap.RoundTrip)
-	s.search.handled(&s.plan, req, r)
 
 	switch wait := req.MaxWait.Value; {
 	case r.Progressed:
 		s.earlyEmpty = emptyCounts{}
 		s.recordProgress(r.EndedAt)
-	case s.plan.scope == LiveCheck, s.plan.postponedProbe, s.plan.skippedLookAhead, s.plan.scope == AllPartitions && s.plan.skippedSearches > 0:
+	case s.plan.scope == LiveCheck, s.plan.postponedProbe, s.plan.skippedLookAhead:
 		// These requests have no max wait, so an early empty response is normal. A backoff would delay the backlog,
-		// probe, look-ahead or search whose turn is next.
+		// probe or look-ahead whose turn is next.
 	case s.plan.scope == LivePoll:
 		// LivePolls that followed each other at once would occupy the connection when the backlog needs it.
 		s.roundTrip = clamp(took-wait, 0, maxRoundTrip)

@@ -14,10 +14,9 @@ const (
 )
 
 var (
-	live      = Partition{Live: true}
-	backlog   = Partition{Backlog: true, BatchBytes: 10_000}
-	searching = Partition{Backlog: true, Search: SearchStep{Bytes: 300_000, Missing: miB, Limit: 100_000}}
-	full      = Partition{Backlog: true, Buffered: true, Full: true}
+	live    = Partition{Live: true}
+	backlog = Partition{Backlog: true, BatchBytes: 10_000}
+	full    = Partition{Backlog: true, Buffered: true, Full: true}
 	// lookingAhead needs a marker beyond the LSO.
 	lookingAhead = Partition{Live: true, LookAhead: true}
 )
@@ -34,11 +33,10 @@ type fetcher struct {
 // decision has a wait, or else a request.
 type decision struct {
 	Request
-	sent        bool
-	lookAhead   bool
-	selected    []int
-	searchBytes []int64 // of the selected partitions
-	wait        Wait
+	sent      bool
+	lookAhead bool
+	selected  []int
+	wait      Wait
 }
 
 // newFetcher returns a fetcher with the default options.
@@ -75,7 +73,6 @@ func (f *fetcher) offer(plan *Plan) (d decision) {
 	for i, p := range f.partitions {
 		if plan.Add(&p) {
 			d.selected = append(d.selected, i)
-			d.searchBytes = append(d.searchBytes, p.Search.Bytes)
 		}
 		if plan.Probe() {
 			d.selected = []int{i}
@@ -348,5 +345,5 @@ func TestLimitOfAPartitionIsWithinThatOfTheRequest(t *testing.T) {
 	req.MaxBytes.Value = 100 // as while a quota is used up
 	req.PartitionBytes.Value = 1000
 	req.EarnedBytes = 2000
-	require.EqualValues(t, 100, req.LimitOf(2000, 3000))
+	require.EqualValues(t, 100, req.LimitOf(2000))
 }

@@ -102,10 +102,10 @@ func (s *Schedule) readTime() time.Duration {
 	return recentReadTime
 }
 
-// LimitOf returns the limit of a partition, given its Partition.Earned and SearchStep.Bytes. Some brokers
+// LimitOf returns the limit of a partition, given its Partition.Earned. Some brokers
 // reject one above that of the request.
-func (r *Request) LimitOf(earned, search int64) int64 {
-	return min(r.MaxBytes.Value, max(r.PartitionBytes.Value, min(earned, r.EarnedBytes), search))
+func (r *Request) LimitOf(earned int64) int64 {
+	return min(r.MaxBytes.Value, max(r.PartitionBytes.Value, min(earned, r.EarnedBytes)))
 }
 
 // Shorten turns an Interruptible request into a short poll. The fetcher calls it too, if a change
@@ -141,7 +141,7 @@ func (s *Schedule) reservation(scope Scope) Limit[int64] {
 		size.lower(maxLiveBytes, CheckingLive)
 	case MarkerRead:
 		size.lower(maxMarkerReadBytes, ReadingToMarker)
-	case AllPartitions, Search:
+	case AllPartitions:
 	}
 	return size
 }
@@ -164,13 +164,10 @@ func (s *Schedule) partitionBytes(reserved Limit[int64]) Limit[int64] {
 	// Under PrefetchBytes one partition can fill the response, and the others would wait long for a
 	// slow application. Each share may end in a truncated batch, so it has room for two.
 	if plan := &s.plan; s.sharesResponse() && !plan.scope.LiveOnly() && plan.batchBytes > 0 {
-		size.lower(max(reserved.Value/int64(max(1, plan.backlogs+plan.skippedSearches)), 2*plan.batchBytes), SharedResponse)
+		size.lower(max(reserved.Value/int64(max(1, plan.backlogs)), 2*plan.batchBytes), SharedResponse)
 	}
 	if plan := &s.plan; s.snap.BorrowedBytes > 0 { // the application may slow down with this response in the buffer
 		size.lower(max(reserved.Value/int64(max(1, plan.backlogs)), 2*plan.batchBytes, minGrownPartitionBytes), SharedResponse)
-	}
-	if s.plan.scope == Search && s.plan.partitions > 1 { // each has its own limit
-		size.lower(1, Searching)
 	}
 	if s.plan.peek {
 		size.lower(1, Probing)
@@ -210,8 +207,6 @@ func (s *Schedule) maxWait() Limit[time.Duration] {
 	switch {
 	case plan.probe, plan.postponedProbe: // probes take turns with the other partitions
 		wait.lower(0, Probing)
-	case plan.skippedSearches > 0 && !plan.HasBacklog(): // they take turns; a backlog needs the time only for a remote read
-		wait.lower(0, Searching)
 	case plan.lookAhead, plan.skippedLookAhead && !plan.HasBacklog():
 		wait.lower(0, LookingAhead)
 	case plan.responseAwaited: // a long poll would hide a recreated topic, or delay CaughtUp
@@ -233,6 +228,9 @@ func (s *Schedule) maxWait() Limit[time.Duration] {
 	}
 	if !plan.retryAt.IsZero() {
 		wait.lower(backoffPoll, PartitionBackoff)
+	}
+	if plan.waits { // its next look-ahead follows this response
+		wait.lower(backoffPoll, AwaitingMarker)
 	}
 	if s.snap.ReadAhead.Running {
 		wait.lower(readAheadPoll, ReadingAhead)

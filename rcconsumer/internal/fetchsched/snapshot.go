@@ -56,8 +56,6 @@ type Buffer struct {
 	OnlyPaused bool // the records are all paused; needed only if the buffer would be full otherwise
 	// PartitionShare limits each partition's part of a response after an eviction. 0 is no limit.
 	PartitionShare int64
-	// UndecidedRoom is the consumer's free memory for copies of undecided batches.
-	UndecidedRoom int64
 }
 
 // ReadAhead describes the requests over extra connections, which package readahead decides.

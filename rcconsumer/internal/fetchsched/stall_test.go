@@ -85,55 +85,11 @@ func TestChangeEndsThePaceOfAFullPartition(t *testing.T) {
 	require.True(t, f.step().sent)
 }
 
-func TestIdlePartitionsAndSearchesDoNotStallEachOther(t *testing.T) {
-	f := newFetcher(searching, live)
-	f.respond(Result{Bytes: miB, Progressed: true, Buffered: true})
-	d := f.step()
-	require.Equal(t, []int{1}, d.selected)
-	f.finish(d, 0, Result{})
-	require.Equal(t, []int{0}, f.step().selected, "no backoff follows the empty response")
-
-	f.partitions = []Partition{live}
-	require.Zero(t, f.step())
-	require.True(t, f.step().sent, "the turn ends with the last search")
-}
-
-func TestSearchWithoutProgressEndsItsTurn(t *testing.T) {
-	f := newFetcher(backlog)
-	f.respond(Result{Bytes: miB, Progressed: true, Searched: miB})
-	f.partitions = []Partition{searching, backlog}
-	f.respond(Result{})
-	require.Equal(t, []int{1}, f.next().selected)
-}
-
-func TestSearchAllowsAWholeBatch(t *testing.T) {
-	f := newFetcher(backlog)
-	f.finish(f.next(), ms, Result{Bytes: miB, Progressed: true, Searched: miB})
-	f.partitions = []Partition{searching}
-	f.partitions[0].BatchBytes = 2 * searching.Search.Bytes
-	require.Greater(t, f.next().searchBytes[0], f.partitions[0].BatchBytes)
-}
-
-func TestFailedSearchIsRetriedAtTheOrdinaryLimit(t *testing.T) {
-	f := newFetcher(searching)
-	f.respond(Result{Outcome: Failed})
-	require.Equal(t, []int64{0}, f.next().searchBytes)
-}
-
 func TestPaceOfAFullPartitionDelaysNoLiveCheck(t *testing.T) {
 	f := newFetcher(full, live)
 	f.respond(Result{}, Result{})
 	f.Polls = LiveCheckPolls
 	require.Equal(t, minLiveCheckInterval, f.step().wait.For)
-}
-
-func TestBacklogsStillShareAResponseAfterTheTurnOfASearch(t *testing.T) {
-	f := newFetcher(searching, backlog, backlog)
-	f.PrefetchBytes = miB
-	f.fill(slowAfter)
-	f.Buffer = Buffer{}
-	f.respond(Result{Progressed: true, Buffered: true})
-	require.Equal(t, SharedResponse, f.next().PartitionBytes.Why)
 }
 
 func TestMarkerReadWaitsForAThrottle(t *testing.T) {

@@ -4,13 +4,11 @@ package kgoopt
 import (
 	"context"
 	"errors"
-	"fmt"
 	"reflect"
 	"runtime"
 	"slices"
 	"strings"
 
-	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 	"github.com/twmb/franz-go/pkg/kversion"
@@ -76,22 +74,6 @@ func Hide(opts []kgo.Opt) {
 	for i := range opts {
 		opts[i] = kgo.WithHooks()
 	}
-}
-
-// RequestVersions sends ApiVersions through to, which is cl or one of its brokers.
-func RequestVersions(ctx context.Context, cl *kgo.Client, to kmsg.Requestor) (*kmsg.ApiVersionsResponse, error) {
-	req := kmsg.NewPtrApiVersionsRequest()
-	software := cl.OptValues(kgo.SoftwareNameAndVersion) // brokers reject a request without them
-	req.ClientSoftwareName, _ = software[0].(string)
-	req.ClientSoftwareVersion, _ = software[1].(string)
-	resp, err := req.RequestWith(ctx, to)
-	if err == nil {
-		err = kerr.ErrorForCode(resp.ErrorCode)
-	}
-	if err != nil {
-		return nil, fmt.Errorf("ApiVersions: %w", err)
-	}
-	return resp, nil
 }
 
 // Supports reports whether both a broker and the client's options allow a version.

@@ -40,6 +40,7 @@ type Monitor struct {
 	joinSent        AtomicTime // unset unless a JoinGroup is in flight
 	groupContacted  atomic.Bool
 	coordinator     atomic.Pointer[int32]
+	metadataBroker  atomic.Int32
 	groupFailures   SharedStreak
 	sessionStart    AtomicTime // see SessionStarted
 	fetchingOffsets atomic.Bool
@@ -48,6 +49,7 @@ type Monitor struct {
 	mu           sync.Mutex
 	outage       Streak // failures since lastResponse
 	dialFailures map[int32]DialFailure
+	connectedAt  map[int32]time.Time
 	cutFetches   map[int32]time.Time // see FetchInterruptedAt
 }
 
@@ -91,7 +93,7 @@ func (t *AtomicTime) Get(base time.Time) time.Time {
 func New(onDialFailure func()) *Monitor {
 	return &Monitor{
 		Start: time.Now(), onDialFailure: onDialFailure, onLostBroker: func() {},
-		dialFailures: make(map[int32]DialFailure), cutFetches: make(map[int32]time.Time),
+		dialFailures: make(map[int32]DialFailure), connectedAt: make(map[int32]time.Time), cutFetches: make(map[int32]time.Time),
 	}
 }
 
@@ -108,6 +110,7 @@ func (m *Monitor) OnBrokerConnect(meta kgo.BrokerMetadata, _ time.Duration, _ ne
 	case err == nil:
 		m.mu.Lock()
 		delete(m.dialFailures, meta.NodeID)
+		m.connectedAt[meta.NodeID] = time.Now()
 		m.mu.Unlock()
 	case !IsAbandonedLogin(err):
 		m.dialFailed(meta, err)
@@ -171,6 +174,8 @@ func (m *Monitor) OnBrokerRead(meta kgo.BrokerMetadata, k int16, bytesRead int, 
 		return
 	case kmsg.SASLHandshake, kmsg.SASLAuthenticate:
 		return
+	case kmsg.Metadata:
+		m.metadataBroker.Store(meta.NodeID)
 	case kmsg.JoinGroup, kmsg.SyncGroup, kmsg.Heartbeat, kmsg.ConsumerGroupHeartbeat:
 		m.prevHeartbeat.n.Store(m.lastHeartbeat.n.Load())
 		m.lastHeartbeat.Set(m.Start, now)
@@ -193,6 +198,16 @@ func (m *Monitor) recordRoundTrip(d time.Duration) {
 // RoundTrip returns the shortest time that a broker has taken to respond to ApiVersions, or 0.
 // That request needs no storage, so it measures the network.
 func (m *Monitor) RoundTrip() time.Duration { return time.Duration(m.roundTrip.Load()) }
+
+// MetadataBroker returns the broker or seed that has last responded to Metadata, and so has an open connection.
+func (m *Monitor) MetadataBroker() int32 { return m.metadataBroker.Load() }
+
+// ConnectedAt returns the time of the latest connection to a broker, or the zero time.
+func (m *Monitor) ConnectedAt(broker int32) time.Time {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.connectedAt[broker]
+}
 
 // FetchInterruptedAt returns when a Fetch response of a broker last failed after it had
 // begun to arrive, or the zero time.

@@ -10,19 +10,18 @@ import (
 )
 
 // reportScanLocked counts and reports the findings of a scan. If a marker has disproved an earlier verdict, a
-// seek back must not get that verdict again, from the known outcomes or from the buffer.
-func (p *State) reportScanLocked(res *pass.Result, pr *Response) {
-	anomalies := p.anomaliesOf(res.Anomalies, pr.Scanner)
+// seek back must not get that verdict again, from the buffer.
+func (p *State) reportScanLocked(res *pass.Result, scanner *pass.Scanner, broker int32) {
+	anomalies := p.anomaliesOf(res.Anomalies, scanner)
 	if u := res.Wait.Undecidable; u != nil {
-		anomalies = append(anomalies, p.undecidableAnomaly(u, pr.Broker))
+		anomalies = append(anomalies, p.undecidableAnomaly(u, broker))
 	}
-	if len(res.Aborted)+len(anomalies) > 0 {
-		p.events.Scan = &ScanReport{Anomalies: anomalies, Aborted: batchInfos(res.Aborted)}
+	if len(res.Aborted)+len(anomalies) > 0 || res.Wait.Unconfirmed != nil {
+		p.events.Scan = &ScanReport{Anomalies: anomalies, Aborted: batchInfos(res.Aborted), Unconfirmed: res.Wait.Unconfirmed}
 	}
 	p.stats.Anomalies += int64(len(anomalies))
 	p.env.Totals.addScan(p.topic, res, anomalies)
 	if slices.ContainsFunc(anomalies, func(a Anomaly) bool { return a.MarkerOffset > 0 }) {
-		p.cursor.ForgetOutcomes()
 		p.misjudged = true
 	}
 }

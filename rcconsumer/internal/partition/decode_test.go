@@ -147,7 +147,7 @@ func TestDecodeAhead(t *testing.T) {
 	} {
 		subtest(t, name, func(t *testing.T) {
 			f := newFixture(t, test.cfg, exactly(0))
-			f.p.env.Budget = fetchbuf.NewBudget(4<<20, -1)
+			f.p.env.Budget = fetchbuf.NewBudget(4<<20, -1, nil)
 			if test.paused {
 				f.pause()
 			}
@@ -165,7 +165,7 @@ func TestDecodeAhead(t *testing.T) {
 func TestPollWaitsForTheChunkThatIsBeingDecoded(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := newFixture(t, Config{}, exactly(0))
-		f.p.env.Budget = fetchbuf.NewBudget(4<<20, -1)
+		f.p.env.Budget = fetchbuf.NewBudget(4<<20, -1, nil)
 		f.fetch(incompressible(minAheadBytes))
 		polled := make(chan []*kgo.Record, 1)
 		f.trim = func() {

@@ -65,11 +65,11 @@ func (p *State) handleEmptyLocked(pr *Response) (served bool) {
 	effect := p.cursor.OnEmpty(e, pr.Received)
 	switch {
 	case effect == cursor.Compacted:
-		p.reachTailLocked()
+		p.reachTailLocked(pr)
 	case effect == cursor.CheckTail:
 		p.events.LookupDue = true
-	case p.env.RequireMarkers && pr.Target.Offset >= e.End:
-		p.cursor.ReachEnd(p.pos.Next) // starts the look-ahead for a marker beyond the LSO
+	case max(pr.Target.Offset, p.cursor.CompactedTo()) >= e.End:
+		p.reachEndLocked(pr) // starts the look-ahead for a marker beyond the LSO
 	}
 	if pr.Target.fromFollower {
 		p.compareFollowerLocked(e.End, pr.Received)
@@ -87,22 +87,16 @@ func (p *State) handlePeekLocked(pr *Response) FetchResult {
 		return FetchResult{}
 	}
 	if p.cursor.OnPeek(first.BaseOffset()) == cursor.Compacted {
-		p.reachTailLocked()
+		p.reachTailLocked(pr)
 	}
 	// A series has only two peeks, so the other partitions need not wait for a backoff.
 	return FetchResult{Progressed: true, Served: true}
 }
 
 // reachTailLocked follows the proof that no record is left between the fetch offset and the end offset.
-func (p *State) reachTailLocked() {
-	// Undecided batches would wait forever for a response that decides them.
-	if p.cursor.TrustList() {
-		return
-	}
+func (p *State) reachTailLocked(pr *Response) {
 	// The marker of a waiting batch may be beyond the LSO. Without this, the look-ahead for it would never start.
-	if p.env.RequireMarkers {
-		p.cursor.ReachEnd(p.pos.Next)
-	}
+	p.reachEndLocked(pr)
 	p.events.Moved = true
 
 	// The fetch offset will never reach a pending stop in the tail, so polls would never get its error.

@@ -5,13 +5,14 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"example.com/readcommitted/internal/pass"
 	"example.com/readcommitted/rcconsumer/internal/fetchbuf"
 	"example.com/readcommitted/rcconsumer/internal/kgoopt"
 	"example.com/readcommitted/rcconsumer/internal/subscription"
 	"example.com/readcommitted/rcconsumer/internal/topicid"
 )
 
-// Env is shared by all partitions of a consumer. Its fields never change.
+// Env is shared by all partitions of a consumer. Its exported fields never change.
 type Env struct {
 	Config
 
@@ -25,6 +26,8 @@ type Env struct {
 
 	Owner  Owner
 	Errors Errors
+
+	earlierWaits earlierWaits
 }
 
 // Config holds the consumer's options that affect a partition.
@@ -42,7 +45,8 @@ type Config struct {
 
 	ReplicaFetchBytes int // the brokers' replica.fetch.max.bytes; 0 is the default
 
-	RequireMarkers   bool // never with ReadUncommitted
+	RequireMarkers   bool // never with ReadUncommitted or TrustAbortedList
+	TrustAbortedList bool
 	ReadUncommitted  bool
 	KeepControl      bool
 	KeepRetryable    bool
@@ -92,6 +96,10 @@ type Fetcher interface {
 	Held() bool
 	// Failing reports whether its latest request has failed.
 	Failing() bool
+	// OutOfRoom reports whether the application leaves no room for a request with all partitions.
+	OutOfRoom() bool
+	// MarkerAccess returns what is known of the broker.
+	MarkerAccess() MarkerAccess
 }
 
 // Errors creates the errors whose types are part of the consumer's API.
@@ -123,6 +131,7 @@ type Events struct {
 	// For other goroutines:
 	LookupDue   bool // NextLookups has work
 	CommitStart bool // SelectStart has an offset
+	Waits       bool // a limited wait for a marker needs calls of Tick
 	LSOChanged  bool
 	FirstFetch  bool // a leader has accepted the topic's ID for the first time
 	SuspectID   bool // only Metadata responses can tell whether the topic was recreated
@@ -144,6 +153,8 @@ type ResetEvent struct{ From, To int64 }
 type ScanReport struct {
 	Anomalies []Anomaly
 	Aborted   []AbortedBatch
+	// Unconfirmed is a batch that the lists have decided because its marker is missing, or nil.
+	Unconfirmed *pass.Undecidable
 }
 
 // Anomaly has the fields of the consumer's Anomaly.

@@ -73,9 +73,9 @@ func (p *State) failLocked(err error) {
 }
 
 // stuckBehindUndecidedLocked reports whether the fetch offset has failed before, and follows undecided
-// batches. They are then fetched again, because no response may ever decide them.
+// batches. The lists then decide those, because no response may ever do so.
 func (p *State) stuckBehindUndecidedLocked() bool {
-	return p.retry.stuckCount > 0 && p.retry.stuckOffset == p.cursor.Offset() && p.cursor.TrustList()
+	return p.retry.stuckCount > 0 && p.retry.stuckOffset == p.cursor.Offset() && p.giveUpWaitLocked()
 }
 
 // retryLocked backs off after a retriable error. A new leader cancels the backoff.
@@ -140,6 +140,13 @@ const maxUnknownTopicRetries = 5
 // handleErrorLocked handles a partition's error code. It never moves the
 // position.
 func (p *State) handleErrorLocked(pr *Response, err error) FetchResult {
+	// Without a limit, the wait could last as long as a follower's failure, although the leader has the marker.
+	leaderMayHelp := pr.Target.fromFollower && !p.cursor.Wait().Limited() && !errors.Is(err, kerr.PolicyViolation)
+	if pr.Target.looksAhead && !leaderMayHelp {
+		// If the error concerns the partition, the next request has it too.
+		p.failLookAheadLocked(err)
+		return FetchResult{Served: true}
+	}
 	if pr.Target.fromFollower {
 		return p.handleFollowerErrorLocked(pr, err)
 	}

@@ -72,7 +72,7 @@ func newFixture(t *testing.T, cfg Config, start kgoopt.Offset) *fixture {
 	cfg.MaxDecompressed = cmp.Or(cfg.MaxDecompressed, 1<<20)
 	cfg.ReplicaRecheck = 30 * time.Second
 	env := &Env{
-		Config: cfg, Limits: new(SharedLimits), Budget: fetchbuf.NewBudget(1<<20, -1), Pauses: new(subscription.Pauses),
+		Config: cfg, Limits: new(SharedLimits), Budget: fetchbuf.NewBudget(1<<20, -1, nil), Pauses: new(subscription.Pauses),
 		Origins: new(Origins), Totals: NewTotals(), Hooks: NewRecordHooks(nil, nil), Owner: f, Errors: f,
 	}
 	env.Limits.Set(Limits{Response: 1 << 20, Partition: 1 << 20})
@@ -117,6 +117,9 @@ func (*fixture) Remove(*State) {}
 func (*fixture) Failing() bool { return false }
 func (f *fixture) Held() bool  { return f.held }
 
+func (*fixture) OutOfRoom() bool            { return false }
+func (*fixture) MarkerAccess() MarkerAccess { return MarkerAccess{} }
+
 func (f *fixture) Park(_ Target, _ int16, replicaDeadline time.Time) Parking {
 	if f.session == nil {
 		return nil
@@ -134,11 +137,10 @@ func (*fixture) FetchVersion(_, _ int16) error             { return errVersion }
 func (*fixture) Anomaly(Anomaly) error                     { return errAnomaly }
 
 func (f *fixture) offer(now time.Time) (Target, OfferResult) {
-	scope := fetchsched.AllPartitions
-	if f.p.scheduleInputLocked().Search.Bytes > 0 {
-		scope = fetchsched.Search
+	plan := fetchsched.NewPlan(now, fetchsched.AllPartitions, false)
+	if f.p.cursor.Wait().LooksAhead() {
+		plan, _ = new(fetchsched.Schedule).LookAheadPlan(&plan)
 	}
-	plan := fetchsched.NewPlan(now, scope, false)
 	return f.p.Offer(f.p.Health().Source, now, &plan)
 }
 

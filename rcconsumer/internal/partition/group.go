@@ -229,6 +229,9 @@ func (p *State) Close() {
 	defer p.unlock()
 	p.giveUpLocked()
 	p.closed = true
+	if p.wait.earlier.For > 0 {
+		p.env.earlierWaits.put(p.Key(), p.wait.earlier)
+	}
 	p.flushTotalsLocked()
 	p.recordOriginLocked()
 }

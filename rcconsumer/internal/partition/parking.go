@@ -36,7 +36,7 @@ type parkedState struct {
 // pr was just applied.
 func (p *State) parkIfIdleLocked(pr *Response) {
 	idle := pr.Omitted && pr.Target.Offset == pr.end(p.env.ReadUncommitted)
-	if !idle || p.fetcher != pr.Fetcher || p.env.PrefersLag || !p.pausedAt.IsZero() {
+	if !idle || p.cursor.Wait().Pending() || p.fetcher != pr.Fetcher || p.env.PrefersLag || !p.pausedAt.IsZero() {
 		return
 	}
 

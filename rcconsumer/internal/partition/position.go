@@ -200,7 +200,10 @@ func (p *State) userSeekLocked(to kgo.EpochOffset) {
 	} else {
 		p.seekLocked(to.Offset, to.Epoch)
 		p.cursor.RequireValidation()
-		p.cursor.Outcomes().ForgetListedAborts()
+		// The marker that disproves a list may never be linked to its batches, and each later read would skip them again.
+		if p.cursor.Wait().DroppedByList() {
+			p.cursor.ForgetOutcomes()
+		}
 	}
 
 	p.group.tracker.Move(to, true)
@@ -212,7 +215,7 @@ func (p *State) userSeekLocked(to kgo.EpochOffset) {
 func (p *State) continuesAtLocked(to kgo.EpochOffset) bool {
 	mayHaveBacklog := p.pos.end() < 0 || p.cursor.ExpectsData(p.pos.end())
 	failing := p.failures.fetch.Active() || p.failures.list.Active() || p.failures.decode.Active()
-	reading := p.queue.Deliverable() || p.cursor.HasUndecided() || (mayHaveBacklog && !failing)
+	reading := p.queue.Deliverable() || p.cursor.Wait().Pending() || (mayHaveBacklog && !failing)
 
 	// Only a real seek ends a stop, discards queued errors and resets, and fetches misjudged batches again.
 	return p.cursor.State() == cursor.Fetching && !p.failures.stopped.Active() && reading && !p.misjudged && p.leadsToPositionLocked(to) &&

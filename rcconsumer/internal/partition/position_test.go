@@ -127,7 +127,7 @@ func TestPositionHasTheEpochOfTheBatchBeforeIt(t *testing.T) {
 		want kgo.EpochOffset
 	}{
 		"a buffered batch": {func(f *fixture) { f.fetch(data(10, 11).LeaderEpoch(4)) }, kgo.EpochOffset{Epoch: 3, Offset: 10}},
-		"a gap":            {func(f *fixture) { f.fetch(data(15, 16).LeaderEpoch(4)) }, kgo.EpochOffset{Epoch: 3, Offset: 15}},
+		"a gap":            {func(f *fixture) { f.fetch(data(11, 16).LeaderEpoch(4)) }, kgo.EpochOffset{Epoch: 3, Offset: 11}},
 		"a marker":         {func(f *fixture) { f.fetch(batchtest.Commit(10, 7).LeaderEpoch(0), data(11, 12)) }, kgo.EpochOffset{Offset: 11}},
 		"a seek":           {func(f *fixture) { f.p.Seek(kgo.EpochOffset{Epoch: 2, Offset: 4}) }, kgo.EpochOffset{Epoch: 2, Offset: 4}},
 		"one without it":   {func(f *fixture) { f.p.Seek(kgo.EpochOffset{Offset: 4}) }, at(4)},

@@ -145,7 +145,7 @@ func (p *State) HandOver(broker int32, l readahead.Limits, topicSample readahead
 	}
 	p.ahead.stream = &Stream{
 		Target: Target{Partition: p, gen: p.cursor.Gen(), Epoch: p.leaderEpoch, TopicID: p.topicID.ID(), fromFollower: broker != p.leader},
-		Sample: backlog.Sample, End: p.pos.end(), ConfirmsGaps: p.env.RequireMarkers,
+		Sample: backlog.Sample, End: p.pos.end(), ConfirmsGaps: p.cursor.Wait() != nil && !p.waitConditionsLocked().HidesMarkers,
 	}
 	return p.ahead.stream
 }

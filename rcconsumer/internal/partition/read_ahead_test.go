@@ -75,12 +75,19 @@ func TestBacklog(t *testing.T) {
 		"a seek":               {func(f *fixture) { f.take(1); f.p.Seek(at(50)) }, 0, false, false},
 		"and a new sample":     {func(f *fixture) { f.take(1); f.p.Seek(at(50)); f.respond(records(100, sample(50))) }, 49, true, false},
 		"few records are left": {func(f *fixture) { f.p.Seek(at(96)); f.respond(records(100, sample(96))) }, 0, true, false},
-		"none are":             {func(f *fixture) { f.take(1); f.respond(records(100, sample(99))) }, 0, true, false},
+		"none are":             {func(f *fixture) { f.take(1); f.respond(records(100, data(1, 98), sample(99))) }, 0, true, false},
 		"a small response":     {func(f *fixture) { f.respond(records(100, data(1, 1))) }, 0, true, false},
-		"a pause":              {(*fixture).pause, 0, true, false},
-		"a failure":            {func(f *fixture) { f.fail(kerr.KafkaStorageError) }, 0, true, false},
-		"a suspect topic ID":   {func(f *fixture) { f.p.VerifyTopicID(newID, time.Now()) }, 0, true, false},
-		"a useless range":      {func(f *fixture) { f.handOver().Return(0, time.Now().Add(time.Hour)) }, 0, true, false},
+		"after a look-ahead": {func(f *fixture) {
+			f.take(1)
+			f.respond(records(2, data(1, 1).Txn(7)), func(pr *Response) { pr.Part.HighWatermark = 100 })
+			f.respond(records(100, batchtest.Commit(2, 7)))
+			f.respond(records(100, batchtest.Commit(2, 7)))
+			f.respond(records(100, sample(3)))
+		}, 96, true, true},
+		"a pause":            {(*fixture).pause, 0, true, false},
+		"a failure":          {func(f *fixture) { f.fail(kerr.KafkaStorageError) }, 0, true, false},
+		"a suspect topic ID": {func(f *fixture) { f.p.VerifyTopicID(newID, time.Now()) }, 0, true, false},
+		"a useless range":    {func(f *fixture) { f.handOver().Return(0, time.Now().Add(time.Hour)) }, 0, true, false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			f := withBacklog(t)
@@ -154,12 +161,12 @@ func TestCorruptRangeIsLeftToTheFetcher(t *testing.T) {
 	f.requireError(nil)
 }
 
-func TestStreamOutlastsBatchesThatAreFetchedAgain(t *testing.T) {
+func TestStreamOutlastsASkim(t *testing.T) {
 	f := withBacklog(t)
 	f.leaveRoom(0)
 	state, ok := f.deliver(f.handOver(), 1, 0, records(100, batchtest.Abort(1, 7), sample(2).Txn(7)))
 	require.True(t, ok)
-	require.EqualValues(t, 2, state.Offset)
+	require.EqualValues(t, 3, state.Offset)
 }
 
 func TestOldRangeThatReachesTheEndIsOutdated(t *testing.T) {

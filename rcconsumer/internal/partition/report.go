@@ -108,6 +108,9 @@ func (p *State) Health() Health {
 	}
 	if !h.Paused && h.State != cursor.Stopped {
 		h.Fetch = p.failures.fetch.Load()
+		if !h.Fetch.Active() {
+			h.Fetch = p.lookAheadFailureLocked()
+		}
 	}
 	if h.State == cursor.AwaitReset || (h.State == cursor.Fetching && p.cursor.Unvalidated()) {
 		h.Lookup = p.failures.list.Load()

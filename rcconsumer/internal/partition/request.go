@@ -19,7 +19,6 @@ type Target struct {
 	// OmitRack keeps the leader from redirecting to a follower.
 	OmitRack bool
 	Earned   int64 // see fetchsched.Partition
-	Search   fetchsched.SearchStep
 	// UsefulBytes lowers the limit of the partition, unless it is 0; see pass.MarkerWait.
 	UsefulBytes int64
 	// Confirms is set if the request only confirms the gap at the start of the previous response.
@@ -29,6 +28,7 @@ type Target struct {
 	backlog      bool   // the fetch offset is below the end offset
 	live         bool   // it is at or near the end offset
 	mayBeIdle    bool   // when it was sent; records that ListOffsets shows later may be newer than the response
+	looksAhead   bool
 	fromFollower bool
 
 	// These are for the sender of the request:
@@ -84,7 +84,7 @@ func (p *State) offerLocked(broker int32, now time.Time, plan *fetchsched.Plan) 
 	p.planned = true
 	return Target{
 		Partition: p, gen: p.cursor.Gen(), Offset: p.cursor.Offset(), Epoch: p.leaderEpoch, TopicID: p.topicID.ID(),
-		Lag: max(0, p.pos.HighWatermark-p.cursor.Offset()), Earned: snap.Earned, Search: snap.Search, backlog: snap.Backlog, live: snap.Live,
+		Lag: max(0, p.pos.HighWatermark-p.cursor.Offset()), Earned: snap.Earned, looksAhead: snap.LookAhead, backlog: snap.Backlog, live: snap.Live,
 		UsefulBytes: usefulBytes, fromFollower: p.leader != broker, OmitRack: p.leader == broker && (p.readReplica.Suspended(now) || snap.LookAhead || plan.Peek()),
 		Confirms: p.cursor.Wait().ConfirmationBytes() > 0, mayBeIdle: p.mayBeIdleLocked(),
 	}, Selected
@@ -93,7 +93,7 @@ func (p *State) offerLocked(broker int32, now time.Time, plan *fetchsched.Plan) 
 func (p *State) scheduleInputLocked() fetchsched.Partition {
 	backlog := p.cursor.ExpectsData(p.pos.end())
 	endAwaited := (p.env.ReturnOnProgress && p.pos.end() < 0) || (!backlog && p.outdatedLocked())
-	in := fetchsched.Partition{
+	return fetchsched.Partition{
 		Backlog:         backlog,
 		EndUnknown:      p.pos.end() < 0,
 		Live:            p.liveLocked(),
@@ -104,16 +104,12 @@ func (p *State) scheduleInputLocked() fetchsched.Partition {
 		Peek:            p.cursor.PeekDue(),
 		Failing:         p.failures.fetch.Active(),
 		LookAhead:       p.cursor.Wait().LooksAhead(),
+		Waits:           p.cursor.Wait().Pending(),
 		Stalled:         p.stalledLocked(),
 		ResponseAwaited: p.mustConfirmStartLocked() || endAwaited,
 		BatchBytes:      p.extent.BatchBytes(),
 		Earned:          p.earnedLocked(),
 	}
-	if u := p.cursor.Undecided(); u.Searching() && !in.Live && !in.Probe {
-		limit := max(in.BatchBytes*5/4, p.env.Limits.partitionBytes(in.Earned))
-		in.Search = fetchsched.SearchStep{Bytes: int64(u.Step()), Missing: int64(u.Missing()), Limit: limit}
-	}
-	return in
 }
 
 // liveLocked reports whether the partition is caught up, or lacks only a few records.

@@ -69,7 +69,7 @@ type FetchResult struct {
 	Buffered   bool // the response has records for polls
 	Pinned     bool // and they may point into its memory, unlike those of a copy that it has confirmed
 	Displaced  bool // the partition is live, and other partitions kept some of its records out of the response
-	Searching  bool // it has no records for polls, but the start or more of a large transaction
+	Stalled    bool // it has none, because they wait for a marker
 	BadBatch   bool // the scan ended at an unusable batch
 	Outdated   bool // the response has left the end offsets outdated, so they must be listed
 	jumped     bool // see pass.WaitResult
@@ -107,9 +107,12 @@ func (p *State) missLocked(target *Target, r *ResponseInfo, err error) {
 	if r.Probe {
 		p.cursor.CancelProbe() // repeated probes would starve the other partitions
 	}
-	if !r.Throttled && p.cursor.Gen() == target.gen {
+	switch {
+	case r.Throttled, p.cursor.Gen() != target.gen:
+	case target.looksAhead:
+		p.failLookAheadLocked(err)
+	default:
 		p.failures.fetch.Fail(err, r.Received)
-		p.backOffLookAheadLocked()
 	}
 }
 
@@ -162,7 +165,7 @@ func (p *State) handleResponseLocked(pr *Response) FetchResult {
 	p.recordIdleFormLocked(pr)
 	p.cutShort = false
 
-	// Under RequireMarkers, a redirect has just dropped the waiting batches and moved the fetch offset back. A
+	// A redirect may have just dropped the waiting batches and moved the fetch offset back. A
 	// scan of this response would skip them.
 	if len(pr.Part.RecordBatches) > 0 && pr.Target.Offset == p.cursor.Offset() {
 		return p.handleRecordsLocked(pr)
@@ -201,7 +204,8 @@ func (p *State) handleRecordsLocked(received *Response) FetchResult {
 		result.Sample = p.measureLocked(pr, extent)
 	}
 	if result.Progressed {
-		p.ahead.recordJump(result.jumped && p.cursor.ExpectsData(p.pos.end()), len(pr.Part.RecordBatches))
+		// A look-ahead is at the LSO, where nothing is read ahead. Its jump back must not keep a later backlog from that.
+		p.ahead.recordJump(result.jumped && !pr.Target.looksAhead && !p.cursor.Wait().LooksAhead() && p.cursor.ExpectsData(p.pos.end()), len(pr.Part.RecordBatches))
 		p.cutShort = p.events.Live && p.displacedLocked(pr)
 		result.Displaced = p.cutShort
 	}
@@ -223,17 +227,26 @@ func (pr *Response) end(readUncommitted bool) int64 {
 
 // scanLocked filters the batches of a response and buffers the visible ones.
 func (p *State) scanLocked(pr *Response) (result FetchResult, extent readahead.Extent) {
-	res := pr.Scanner.Scan(p.passOptionsLocked(pr), pr.Part.RecordBatches, pr.Part.AbortedTransactions)
+	o := p.passOptionsLocked()
+	if o.Wait != nil {
+		o.Input = p.waitInputLocked(pr)
+	}
+	res := pr.Scanner.Scan(o, pr.Part.RecordBatches, pr.Part.AbortedTransactions)
 	p.stats.AddScan(res.Counts, len(pr.receivedRecords()))
-	p.reportScanLocked(&res, pr)
+	p.reportScanLocked(&res, pr.Scanner, pr.Broker)
 
-	// A response that only extends the undecided batches, or starts or ends a search, is progress too. A large
-	// transaction would otherwise cause backoffs and a NoProgressError.
-	decided := res.Next > p.cursor.Decided()
-	searching := res.Undecided.Searching()
-	progressed := decided || res.Undecided.End(res.Next) != p.cursor.Offset() || searching != p.cursor.Undecided().Searching()
-	if p.env.RequireMarkers {
-		progressed = res.Wait.Advanced
+	// A response that only extends the undecided batches is progress too. A large transaction would otherwise cause
+	// backoffs and a NoProgressError.
+	progressed := res.Next > p.cursor.Decided() || res.Wait.Advanced
+	if pr.Target.looksAhead && progressed {
+		p.wait.failures = nil
+	}
+	if pr.Target.looksAhead && !progressed && (res.Err == nil || o.Wait.Limited()) {
+		p.failLookAheadLocked(cmp.Or(res.Err, p.noProgressError(len(pr.Part.RecordBatches))))
+		return FetchResult{Served: true}, extent
+	}
+	if pr.Target.looksAhead && o.Wait.Limited() {
+		res.Err = nil // the batch may be beyond the LSO; the next look-ahead begins with it
 	}
 
 	// The same request would get the same response, in a busy loop. Try the leader, or else back off.
@@ -258,30 +271,14 @@ func (p *State) scanLocked(pr *Response) (result FetchResult, extent readahead.E
 	if pr.confirmation != nil {
 		cf.Join(len(pr.Part.RecordBatches))
 	}
-	if decided && (p.cursor.Undecided().Pending() || p.cursor.Undecided().Searching()) {
-		cf.Join(p.cursor.Undecided().Bytes())
-	}
-	if res.Wait.Released > 0 {
-		cf.Join(res.Wait.Released)
-	}
-
-	// A stop sets the cursor's limit. Advance then stops the cursor there, and the switch below cuts the batches.
-	if i := firstHarmful(res.Anomalies, pr.Scanner); i >= 0 && p.env.FailOnAnomaly {
-		p.stopAtAnomalyLocked(pr.Scanner.OffsetOf(res.Anomalies[i]), p.events.Scan.Anomalies[i])
-	}
-	p.applyWaitLocked(&res)
-	p.cursor.Advance(res.Next, res.NextEpoch, res.Undecided)
-	cf.EndEpoch = p.cursor.Epoch()
-	if p.lastTimestamp.IsZero() && (res.Undecided.HasBatches() || res.Wait.LeftUndecided) {
+	p.advanceCursorLocked(&res, pr.Scanner, cf)
+	if p.lastTimestamp.IsZero() && res.Wait.LeftUndecided {
 		p.lastTimestamp = timestampOfFirstBatch(pr.Part.RecordBatches)
 	}
 	p.readReplica.Current(pr.Received)
 
 	switch {
 	case p.cursor.State() == cursor.Stopped:
-		// The batches from the limit on may have aborted records, so polls get the error in their place.
-		limit, _ := p.cursor.Limit()
-		cf.FailAt(limit, p.failures.stopped.Load().Err)
 	case res.Err != nil && pr.Fetcher == nil: // after read-ahead, the fetcher finds the batch again
 	case res.Err != nil && pr.Target.fromFollower:
 		p.fallBackToLeaderLocked(p.batchError(res.Err)) // the leader may have an intact copy
@@ -296,10 +293,30 @@ func (p *State) scanLocked(pr *Response) (result FetchResult, extent readahead.E
 
 	p.appendLocked(cf)
 
-	// A whole search is one turn, except that of a live partition, which gets no higher limit to end it soon.
-	served := decided || !searching || p.liveLocked()
-	result = FetchResult{Progressed: progressed, Served: served, Buffered: buffered, Searching: searching && !buffered, BadBatch: res.Err != nil, jumped: res.Wait.Jumped}
+	result = FetchResult{Progressed: progressed, Served: true, Buffered: buffered, BadBatch: res.Err != nil, jumped: res.Wait.Jumped}
+	result.Stalled = !buffered && o.Wait.Stalled()
 	return result, readahead.Extent(res.Extent)
+}
+
+// advanceCursorLocked moves the cursor past the batches that a scan has decided, and completes their fetch.
+func (p *State) advanceCursorLocked(res *pass.Result, scanner *pass.Scanner, cf *fetchbuf.CompletedFetch) {
+	if res.Wait.Released > 0 {
+		cf.Join(res.Wait.Released)
+	}
+
+	// A stop sets the cursor's limit, and Advance then stops the cursor there.
+	if i := firstHarmful(res.Anomalies, scanner); i >= 0 && p.env.FailOnAnomaly {
+		p.stopAtAnomalyLocked(scanner.OffsetOf(res.Anomalies[i]), p.events.Scan.Anomalies[i])
+	}
+	p.applyWaitLocked(res)
+	p.cursor.Advance(res.Next, res.NextEpoch)
+	cf.EndEpoch = p.cursor.Epoch()
+
+	if p.cursor.State() == cursor.Stopped {
+		// The batches from the limit on may have aborted records, so polls get the error in their place.
+		limit, _ := p.cursor.Limit()
+		cf.FailAt(limit, p.failures.stopped.Load().Err)
+	}
 }
 
 // timestampOfFirstBatch requires a valid batch.
@@ -308,36 +325,15 @@ func timestampOfFirstBatch(records []byte) time.Time {
 	return time.UnixMilli(b.MaxTimestamp())
 }
 
-// passOptionsLocked returns the options for scanning a response.
-func (p *State) passOptionsLocked(pr *Response) pass.Options {
-	o := pass.Options{
+// passOptionsLocked returns the options for a scan, without the input of a wait.
+func (p *State) passOptionsLocked() pass.Options {
+	return pass.Options{
 		Offset:          p.cursor.Decided(),
 		ReadUncommitted: p.env.ReadUncommitted,
 		KeepControl:     p.env.KeepControl,
 		SkipCRC:         p.env.SkipCRC,
 		Audit:           p.cursor.Audit(),
 		Aborted:         p.env.ReportAborted,
-		Undecided:       *p.cursor.Undecided(),
+		Wait:            p.cursor.Wait(),
 	}
-	if p.env.RequireMarkers {
-		o.Wait = p.cursor.Wait()
-		o.Input = p.waitInputLocked(pr)
-	}
-	if p.env.ReadUncommitted || p.env.RequireMarkers {
-		return o
-	}
-
-	// The broker's aborted transactions may omit one that ends after the response. Its batches stay undecided, or
-	// they would leak.
-	o.Hold = pass.Hold{
-		Below: pr.Part.LastStableOffset, ReplicaFetchBytes: p.env.ReplicaFetchBytes, Outcomes: p.cursor.Outcomes(),
-	}
-	if !pr.Target.Search.NoCopy { // Hold.OutcomeOnly would also search for a small transaction that follows
-		o.Hold.CopyBytes = o.Undecided.Bytes() + int(p.env.Budget.UndecidedRoom(o.Undecided.Searching()))
-	}
-	// Nothing is fetched beyond a stop, so batches that waited for a later response would never be returned.
-	if limit, limited := p.cursor.Limit(); limited {
-		o.Hold.Below = min(o.Hold.Below, limit)
-	}
-	return o
 }

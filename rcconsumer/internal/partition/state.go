@@ -124,8 +124,7 @@ type State struct {
 	// heldSince is when an open transaction began to block the current LSO. It is zero if the
 	// LSO has reached the high watermark.
 	heldSince time.Time
-	// noMarkerSince is when the latest wait for a marker first reached the end of the log.
-	noMarkerSince time.Time
+	wait      waitState
 	// startedAt is when the partition was added, or initialized by its group.
 	startedAt time.Time
 	// lastTimestamp belongs to the last record returned since the last seek, or else to a response
@@ -141,7 +140,7 @@ type State struct {
 func New(env *Env, key Key, start kgoopt.Offset) *State {
 	p := &State{
 		topic: key.Topic, id: key.Partition, env: env, leader: NoLeader, leaderEpoch: -1, endOffsetsEpoch: -1,
-		listingAt: NoLeader, validatingAt: NoLeader, routedTo: NoLeader, cursor: cursor.New(), startedAt: time.Now(),
+		listingAt: NoLeader, validatingAt: NoLeader, routedTo: NoLeader, cursor: cursor.New(env.newWait()), startedAt: time.Now(),
 		group: newGroupState(),
 	}
 	p.pos = Position{
@@ -149,9 +148,7 @@ func New(env *Env, key Key, start kgoopt.Offset) *State {
 		ReadUncommitted: env.ReadUncommitted,
 	}
 	p.decoded.L = locker{p}
-	if env.RequireMarkers {
-		p.cursor.RequireMarkers()
-	}
+	p.wait.earlier = env.earlierWaits.take(key)
 	p.startAtLocked(start) // no other goroutine can reach p yet
 	return p
 }

@@ -71,12 +71,9 @@ type Totals struct {
 func NewTotals() *Totals {
 	return &Totals{
 		topics:    make(map[string]TopicTotals),
-		anomalies: map[string]int64{"missing": 0, "contradicted": 0, "duplicate": 0, "leaked": 0, "unmarked": 0},
+		anomalies: map[string]int64{"missing": 0, "contradicted": 0, "duplicate": 0, "leaked": 0, "unmarked": 0, kindUndecidable: 0},
 	}
 }
-
-// RequireMarkers adds the anomaly that only this option reports.
-func (t *Totals) RequireMarkers() { t.anomalies[kindUndecidable] = 0 }
 
 func (t *Totals) addDelivered(topic string, records, bytes int64) {
 	t.mu.Lock()

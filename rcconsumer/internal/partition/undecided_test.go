@@ -1,9 +1,7 @@
 package partition
 
 import (
-	"math"
 	"math/rand/v2"
-	"slices"
 	"testing"
 	"time"
 
@@ -12,6 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"example.com/readcommitted/internal/broker"
+	"example.com/readcommitted/internal/pass"
 	"example.com/readcommitted/internal/testkit/batchtest"
 	"example.com/readcommitted/internal/testkit/testseed"
 	"example.com/readcommitted/rcconsumer/internal/cursor"
@@ -55,7 +54,7 @@ func randomReplica(r *rand.Rand, appendBytes int) *batchtest.Replica {
 	return l
 }
 
-func TestIncompleteListLeaksNothingAndIsSearchedOnce(t *testing.T) {
+func TestIncompleteListLeaksNothing(t *testing.T) {
 	const hides, repeats = "a response hides an aborted transaction", "a hidden transaction is fetched again"
 	coverage := testseed.NewCoverage(t, map[string]int{hides: 10, repeats: 2})
 	for _, seed := range testseed.Series(t, 2000) {
@@ -70,7 +69,7 @@ func TestIncompleteListLeaksNothingAndIsSearchedOnce(t *testing.T) {
 		room := f.p.env.Budget.UndecidedRoom(true)
 		want := l.Committed(start)
 		decidedFrom, decidedTo, logVersion := start, start, f.p.logVersion
-		restarts := 0 // of the search, since the latest decision or interruption
+		restarts := 0 // of the wait, since the latest decision or interruption
 		for step := 0; f.position() < end; step++ {
 			require.Less(t, step, 10_000, "seed %d: stalled at %d", seed, f.position())
 			switch n := r.IntN(60); {
@@ -101,19 +100,18 @@ func TestIncompleteListLeaksNothingAndIsSearchedOnce(t *testing.T) {
 				}
 				c.Applies(hides, hidden)
 				c.Applies(repeats, hidden && f.p.cursor.Offset() <= decidedTo)
-				forgotten := f.p.start.Stored && !slices.Contains(l.Committed(0), f.p.cursor.Decided()) // a seek forgets listed aborts
-				require.False(t, f.p.cursor.Undecided().Pending() && f.p.cursor.Decided() < decidedTo && !forgotten, "seed %d: searched twice", seed)
 				decidedTo = max(decidedTo, f.p.cursor.Decided())
 				switch {
 				case f.p.cursor.Decided() > decided:
 					restarts = 0
-				case !f.p.cursor.Undecided().Pending():
+				case !f.p.cursor.Wait().Pending():
 					restarts++
 				}
 				require.LessOrEqual(t, restarts, 2, "seed %d: once for lack of room, and once with the outcome", seed)
 			}
 		}
 		require.Empty(t, want, "seed %d", seed)
+		f.p.Stop()
 		require.Equal(t, room, f.p.env.Budget.UndecidedRoom(true))
 		require.Zero(t, f.p.env.Budget.Buffered())
 	}
@@ -134,7 +132,7 @@ func (f *fixture) interrupt(kind int, end int64) {
 			f.validate(EpochEnd{Epoch: 3, End: end})
 		}
 	case 3:
-		f.fail(kerr.OffsetOutOfRange)
+		f.failOutOfRange()
 		f.list(0, end, end)
 	case 4:
 		f.p.cursor.ChangeBroker()
@@ -145,6 +143,13 @@ func (f *fixture) interrupt(kind int, end int64) {
 		stale := records(end, data(inFlight.Offset, inFlight.Offset))
 		stale.Target = &inFlight
 		require.False(f.t, f.respond(stale).Progressed)
+	}
+}
+
+// failOutOfRange leads to a reset. Beyond waiting batches, that takes a second request.
+func (f *fixture) failOutOfRange() {
+	for f.p.cursor.State() == cursor.Fetching {
+		f.fail(kerr.OffsetOutOfRange)
 	}
 }
 
@@ -172,6 +177,12 @@ func TestUndecidedRecordsPrecedeAnObstacle(t *testing.T) {
 		"only old batches":  {func(f *fixture) { f.respond(records(20, data(10, 10))) }, errNoProgress},
 		"corrupt batch":     {func(f *fixture) { f.respond(records(20, data(14, 14).Flip(70))) }, errBatch},
 		"compacted tail": {func(f *fixture) {
+			if f.p.cursor.Wait().LooksAhead() {
+				for range pass.MaxWaitTime/time.Second + 1 {
+					f.p.Tick(time.Second)
+				}
+				return
+			}
 			f.respond(records(20), func(pr *Response) { pr.Probe = true })
 			if f.p.cursor.StartCheck() {
 				f.p.cursor.FinishCheck(f.p.cursor.EmptySince(), broker.TailLocal, time.Now())
@@ -199,12 +210,8 @@ func TestUndecidedRecordsPrecedeAnObstacle(t *testing.T) {
 	}
 }
 
-func TestRoutineEventsKeepUndecidedBatches(t *testing.T) {
+func TestSeekToThePositionKeepsUndecidedBatches(t *testing.T) {
 	f := newUndecided(t, Config{})
-	f.respond(records(20), func(pr *Response) { pr.Part.PreferredReadReplica = testFollower })
-	f.p.Route()
-	require.EqualValues(t, testFollower, f.p.Health().Source)
-	f.p.FallBackToLeader(func(int32) bool { return true }, nil)
 	f.p.Seek(kgo.EpochOffset{Epoch: 3, Offset: 11})
 	require.EqualValues(t, 14, f.request().Offset)
 
@@ -226,7 +233,7 @@ func TestPassingErrorsDecideNothing(t *testing.T) {
 func TestRetentionBehindUndecidedBatchesSkipsNoMore(t *testing.T) {
 	f := newFixture(t, Config{ResetPolicy: kgoopt.Offset{At: kgoopt.AtEnd}}, exactly(11))
 	f.respond(records(20, undecidedLog[1:]...))
-	f.fail(kerr.OffsetOutOfRange)
+	f.failOutOfRange()
 	f.list(16, 20, 20)
 	require.EqualValues(t, 16, f.position())
 }
@@ -240,26 +247,40 @@ func TestUndecidedBatchesAreNoPartOfThePosition(t *testing.T) {
 	require.Equal(t, []int64{12, 3}, []int64{position.Next, int64(position.NextEpoch)})
 
 	f.p.Close()
-	require.Equal(t, fetchbuf.NewBudget(1<<20, -1).UndecidedRoom(true), f.p.env.Budget.UndecidedRoom(true))
+	require.Equal(t, fetchbuf.NewBudget(1<<20, -1, nil).UndecidedRoom(true), f.p.env.Budget.UndecidedRoom(true))
 }
 
-func TestNothingIsUndecidedAtAnEnd(t *testing.T) {
-	for name, test := range map[string]struct {
-		config     Config
-		lso, limit int64
-	}{
-		"LSO":              {lso: 14, limit: math.MaxInt64},
-		"stop":             {lso: 20, limit: 14},
-		"read_uncommitted": {config: Config{ReadUncommitted: true}, lso: 20, limit: math.MaxInt64},
-	} {
-		t.Run(name, func(t *testing.T) {
-			f := newFixture(t, test.config, exactly(10))
-			f.p.cursor.StopAt(test.limit)
-			f.p.failures.stopped.Fail(errAnomaly, time.Now())
-			f.respond(records(test.lso, undecidedLog...))
-			f.take(3)
-		})
+func TestNothingIsUndecidedWithoutAWait(t *testing.T) {
+	for _, config := range []Config{{ReadUncommitted: true}, {TrustAbortedList: true}} {
+		f := newFixture(t, config, exactly(10))
+		f.respond(records(20, undecidedLog...))
+		f.take(3)
 	}
+}
+
+// Fetching stops at offset 14, but the records before it need their marker.
+func TestWaitReadsBeyondAStop(t *testing.T) {
+	f := newFixture(t, Config{}, exactly(10))
+	f.p.cursor.StopAt(14)
+	f.p.failures.stopped.Fail(errAnomaly, time.Now())
+	f.respond(records(20, undecidedLog...))
+	f.respond(records(20, batchtest.Commit(14, 7), data(15, 15)))
+	f.take(3)
+	f.requireError(errAnomaly)
+}
+
+func TestTickSupersedesALookAheadInFlight(t *testing.T) {
+	f := newFixture(t, Config{}, exactly(10))
+	f.respond(records(14, undecidedLog...))
+	inFlight := f.request()
+	require.True(t, inFlight.looksAhead)
+
+	require.True(t, f.eventsOf(func() { f.p.Tick(2 * pass.MaxWaitTime) }).FetchNow)
+	f.take(3)
+	beyondLSO := records(20, data(14, 14))
+	beyondLSO.Target = &inFlight
+	require.False(t, f.respond(beyondLSO).Progressed)
+	require.False(t, f.p.Tick(time.Second))
 }
 
 func TestAnomalyStopsBeforeUndecidedRecords(t *testing.T) {
@@ -268,7 +289,7 @@ func TestAnomalyStopsBeforeUndecidedRecords(t *testing.T) {
 	f.requireError(errAnomaly)
 	require.EqualValues(t, 11, f.position())
 	require.Equal(t, cursor.Stopped, f.p.Health().State)
-	require.Zero(t, f.p.undecidedBytes)
+	require.False(t, f.p.cursor.Wait().Pending())
 }
 
 func TestJoinedResponsesAreChargedAndPolledInParts(t *testing.T) {
@@ -282,7 +303,7 @@ func TestJoinedResponsesAreChargedAndPolledInParts(t *testing.T) {
 	require.LessOrEqual(t, f.p.env.Budget.UndecidedRoom(true), room-int64(4*size))
 
 	f.respond(records(60, batchtest.Commit(50, 7)))
-	require.Equal(t, room, f.p.env.Budget.UndecidedRoom(true))
+	require.InDelta(t, room, f.p.env.Budget.UndecidedRoom(true), 200, "only the outcome is left")
 	require.GreaterOrEqual(t, f.p.env.Budget.Buffered(), int64(4*size))
 	polled, err := f.poll(100)
 	require.NoError(t, err)
@@ -326,12 +347,13 @@ func TestOutcomesLastUntilTheLogMayHaveChanged(t *testing.T) {
 	}
 }
 
-func TestDoubtStaysOverAfterASeekBack(t *testing.T) {
+func TestWaitStaysOverAfterASeekBack(t *testing.T) {
 	f := newFixture(t, Config{ReplicaFetchBytes: 1000}, exactly(10))
 	f.respond(records(20, data(10, 10).Txn(7).Size(1000), data(11, 11).Txn(7)))
+	f.p.Tick(2 * pass.MaxWaitTime)
 	f.take(2)
 	f.p.Seek(at(11))
-	f.respond(records(20, data(11, 11).Txn(7), batchtest.Commit(12, 7), data(13, 13).Txn(7)))
+	f.respond(records(20, data(11, 11).Txn(7), data(12, 12).Txn(7)))
 	f.take(2)
 }
 

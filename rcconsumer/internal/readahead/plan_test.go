@@ -47,27 +47,6 @@ func TestMeasure(t *testing.T) {
 	}
 }
 
-// During a search, the scan has the copies of the undecided batches, or one header for them all.
-func TestUndecidedBatchesAreNoPartOfTheExtent(t *testing.T) {
-	log := new(batchtest.Replica)
-	log.WriteTxn(7, true, 200, 16, 1000)
-	log.Replicate(func() int { return 0 })
-	for name, hold := range map[string]pass.Hold{"copied": {CopyBytes: 1 << 30}, "not copied": {OutcomeOnly: true}} {
-		hold.Below = log.End()
-		hold.ReplicaFetchBytes = miB
-		hold.Outcomes = new(pass.Outcomes)
-		o := pass.Options{Offset: 16, Hold: hold}
-		for range 4 {
-			p, _ := log.Fetch(o.FetchOffset(), 64<<10, true)
-			scanned := new(pass.Scanner).Scan(o, p.RecordBatches, p.AbortedTransactions)
-			require.Equal(t, readahead.Measure(p.RecordBatches, o.FetchOffset()), readahead.Extent(scanned.Extent), name)
-			require.True(t, scanned.Undecided.Pending(), name)
-			o.Offset = scanned.Next
-			o.Undecided = scanned.Undecided
-		}
-	}
-}
-
 // modelBatch is a batch of a modelLog, which spans [base, end).
 type modelBatch struct{ base, end, bytes int64 }
 

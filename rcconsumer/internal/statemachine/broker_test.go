@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"math"
 	"slices"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -247,6 +248,9 @@ func (l *smLink) partitionResponseLocked(f *smFetch, p *smFetched, upstream *kms
 	}
 	switch {
 	case rp.ErrorCode != 0:
+	case smLooksAhead(f.req) && time.Now().Before(l.faults.noLookAheadUntil):
+		rp = *rctest.ErrorPartition(kerr.InvalidRequest)
+		rp.Partition = p.key.partition
 	case l.redirectsLocked(f, p.key):
 		rp.PreferredReadReplica = smNearBroker
 		rp.RecordBatches = nil

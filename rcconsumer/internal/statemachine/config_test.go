@@ -81,6 +81,7 @@ type smConfig struct {
 	anomalyFail     bool
 	prefetch        bool // PrefetchBytes
 	requireMarkers  bool
+	shortAppends    bool // a ReplicaFetchBytes of 1, so that the time limit of a wait applies within a backlog too
 
 	latency time.Duration // of a response with records
 	ahead   smAheadConfig
@@ -129,6 +130,7 @@ func smDrawConfig(t *rapid.T, group string, realClock bool) smConfig {
 		anomalyFail: rapid.Bool().Draw(t, "AnomalyFail"),
 	}
 	c.requireMarkers = smDrawRequireMarkers(t)
+	c.shortAppends = rapid.Bool().Draw(t, "ReplicaFetchBytes")
 	c.blockRebalance = group != smNoGroup && oneIn(3, "BlockRebalanceOnPoll")
 	if c.followers && rapid.Bool().Draw(t, "RecheckPreferredReplicaInterval") {
 		c.replicaRecheck = 7 * time.Second
@@ -157,7 +159,7 @@ func smDrawConfig(t *rapid.T, group string, realClock bool) smConfig {
 	return c
 }
 
-func smDrawRequireMarkers(t *rapid.T) bool { return smDrawUniform(t, 3, "RequireMarkers") == 2 }
+func smDrawRequireMarkers(t *rapid.T) bool { return smDrawUniform(t, 4, "RequireMarkers") == 3 }
 
 func (c *smConfig) drawReadAhead(t *rapid.T) {
 	c.latency = rapid.SampledFrom([]time.Duration{20 * time.Millisecond, 100 * time.Millisecond}).Draw(t, "latency")
@@ -194,6 +196,7 @@ func (c smConfig) consumerOptions(name string) []kgo.Opt {
 	add(c.bufferBytes > 0, rcconsumer.BufferBytes(c.bufferBytes))
 	add(c.prefetch, testhook.TinyPrefetch(300))
 	add(c.requireMarkers, rcconsumer.RequireMarkers())
+	add(c.shortAppends, rcconsumer.ReplicaFetchBytes(1))
 	add(c.reuse, rcconsumer.ReuseRecords())
 	add(c.maxFetches >= 0, kgo.MaxConcurrentFetches(c.maxFetches))
 	add(c.oneBatch, kgo.FetchMaxPartitionBytes(1))

@@ -16,8 +16,8 @@ type smCoverage struct {
 	// duringRun counts them by action.
 	interrupted int
 	duringRun   map[string]int
-	// Cases with RequireMarkers: all, and those with a look-ahead.
-	requiredMarkers, lookedAhead int
+	// Cases with RequireMarkers, with a look-ahead, and with a wait that has reached its limit.
+	requiredMarkers, lookedAhead, exceededWait int
 }
 
 func (c *smCoverage) add(m *smMachine) {
@@ -37,6 +37,9 @@ func (c *smCoverage) add(m *smMachine) {
 	if m.link.seenLookAheads().all > 0 {
 		c.lookedAhead++
 	}
+	if m.exceededWait {
+		c.exceededWait++
+	}
 	for name := range m.duringRun {
 		c.duringRun[name]++
 	}
@@ -51,13 +54,14 @@ const (
 func (c *smCoverage) check(t *testing.T) {
 	t.Logf("of %d cases, %d delivered ranges (%d with followers), and %d had steps during a run: %v",
 		c.cases, c.delivered, c.withFollowers, c.interrupted, c.duringRun)
-	t.Logf("%d cases required markers, and %d of them looked ahead", c.requiredMarkers, c.lookedAhead)
+	t.Logf("%d cases required markers, %d looked ahead, and %d reached the limit of a wait", c.requiredMarkers, c.lookedAhead, c.exceededWait)
 	if c.cases < smCasesForShare {
 		return
 	}
 	require.GreaterOrEqual(t, c.delivered, c.cases/10, "cases that delivered ranges")
 	require.GreaterOrEqual(t, c.interrupted, c.cases/10, "cases with steps during a run")
 	require.GreaterOrEqual(t, c.lookedAhead, c.cases/30, "cases with a look-ahead")
+	require.GreaterOrEqual(t, c.exceededWait, c.cases/30, "cases that reached the limit of a wait")
 	if c.cases < smCasesForActions {
 		return
 	}

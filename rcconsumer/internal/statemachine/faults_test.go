@@ -46,6 +46,16 @@ func (m *smMachine) throttle(s smStep) {
 	m.startFault(s, fmt.Sprintf("broker %d throttles", s.actor), &m.link.faults.throttledUntil[s.actor])
 }
 
+// exceedWait puts a marker beyond the LSO while look-aheads fail, so that by default the time limit ends its wait.
+func (m *smMachine) exceedWait(s smStep) {
+	m.startFault(s, "look-aheads fail", &m.link.faults.noLookAheadUntil)
+	m.endTxnBeyondLSO(s)
+	m.keepPolling(s)
+	if pos, _ := m.member(s).Position(rctest.Topic, s.partition); pos.Next == m.log(s.partition).lso() && time.Now().Before(m.link.currentFaults().noLookAheadUntil) {
+		m.exceededWait = true
+	}
+}
+
 // slowMetadata also puts a request in flight, because kgo's are otherwise rare.
 func (m *smMachine) slowMetadata(s smStep) {
 	m.startFault(s, "Metadata is slow", &m.link.faults.slowMetadataUntil)

@@ -67,6 +67,7 @@ type smFaults struct {
 	silentUntil       [smBrokers]time.Time
 	throttledUntil    [smBrokers]time.Time
 	slowMetadataUntil time.Time
+	noLookAheadUntil  time.Time
 	outage            bool // no broker responds, not even to the group protocol
 	slowLink          bool
 	staleIndex        bool // the next response with an abort marker omits its aborted transaction
@@ -81,7 +82,7 @@ type smTraffic struct {
 // smLookAheads counts the Fetch requests at read_uncommitted.
 type smLookAheads struct {
 	all   int
-	stray int // without RequireMarkers, in a fetch session, or on an extra connection
+	stray int // in a fetch session, or on an extra connection
 }
 
 func (l *smLink) update(change func()) {

@@ -40,6 +40,7 @@ type smMachine struct {
 	unwatchedUntil time.Time // see slowMetadata
 	awaitedUntil   time.Time // a join may wait until then for a member that has closed
 	linkFailed     bool      // a fault may have delayed the group protocol
+	exceededWait   bool      // the list has decided a transaction whose marker no request could reach
 
 	trace     []string
 	traced    string // the last line, without its time
@@ -288,7 +289,7 @@ func (m *smMachine) pollUntil(invariant string, done func(partition int32) bool)
 				deadline = time.Now().Add(timeout)
 				undelivered = next
 			}
-			if next := m.furthestFetch(p); next > fetched && m.config.requireMarkers { // a marker may be minutes away
+			if next := m.furthestFetch(p); next > fetched { // a marker may be minutes away
 				deadline = time.Now().Add(timeout)
 				fetched = next
 			}

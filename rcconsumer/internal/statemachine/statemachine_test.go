@@ -54,7 +54,7 @@ const (
 //     read-ahead, and the wait of a live record beside a backlog;
 //   - isolation: a failing topic or broker holds up only the work that needs it.
 //
-// About a third of the cases use RequireMarkers.
+// About a quarter of the cases use RequireMarkers.
 //
 // kgo's synctests build tag lets faults reach the group protocol as well; see
 // smConfig.sparesGroupProtocol. For a longer run:
@@ -255,7 +255,7 @@ var smActions = []smAction{
 
 	{(*smMachine).produceInTxn, 3, nil},
 	{(*smMachine).endTxn, 3, nil},
-	{(*smMachine).endTxnBeyondLSO, 3, func(c smConfig) bool { return c.requireMarkers }},
+	{(*smMachine).endTxnBeyondLSO, 3, nil},
 	{(*smMachine).seek, 2, nil},
 	{(*smMachine).pause, 2, nil},
 	{(*smMachine).resume, 2, nil},
@@ -281,6 +281,7 @@ var smActions = []smAction{
 	{(*smMachine).slowLink, 1, smOnFakeClock},
 	{(*smMachine).slowMetadata, 2, smOnFakeClock},
 	{(*smMachine).throttle, 1, smOnFakeClock},
+	{(*smMachine).exceedWait, 2, smOnFakeClock},
 	{(*smMachine).silenceBroker, 1, smOnFakeClock},
 	{(*smMachine).lagFollower, 3, func(c smConfig) bool { return c.followers && !c.realClock }},
 	{(*smMachine).overstay, 3, func(c smConfig) bool { return c.maxPollInterval }},

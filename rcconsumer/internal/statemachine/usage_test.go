@@ -33,7 +33,7 @@ func (c *smConn) countFetch(req *kmsg.FetchRequest, resp *kmsg.FetchResponse) {
 	}
 	if smLooksAhead(req) {
 		l.lookAheads.all++
-		if !l.config.requireMarkers || req.SessionEpoch >= 0 || c.extra {
+		if req.SessionEpoch >= 0 || c.extra {
 			l.lookAheads.stray++
 		}
 	}
@@ -162,7 +162,7 @@ func (m *smMachine) checkCatchUp() {
 	delivered += m.link.logBytes(p, smRange{start, m.log(p).end()})
 
 	downloads := 1.0
-	if m.config.requireMarkers && m.config.bufferBytes > 0 && m.config.bufferBytes < int64(m.config.ahead.rangeBytes) {
+	if m.config.bufferBytes > 0 && m.config.bufferBytes < int64(m.config.ahead.rangeBytes) {
 		downloads = 2 // no batch has room to wait for its marker
 	}
 	fetched := m.link.usageOf(c).recordBytes - before
@@ -192,11 +192,9 @@ func (m *smMachine) checkSteadyFlow(p int32) {
 	for next := m.furthestPosition(p); m.violation == "" && m.log(p).records(next, m.log(p).end()) > 0; {
 		began, from := time.Now(), m.furthestFetch(p)
 		next = m.pollPast(p, next+1)
-		limit := 4*m.config.latency + handOver
-		if m.config.requireMarkers { // the log up to a marker comes first; any two responses exceed a range
-			responses := 2 * m.link.logBytes(p, smRange{from, m.furthestFetch(p)}) / m.config.ahead.rangeBytes
-			limit += time.Duration(responses) * m.config.latency
-		}
+		// The log up to a marker comes first. Any two responses exceed a range.
+		responses := 2 * m.link.logBytes(p, smRange{from, m.furthestFetch(p)}) / m.config.ahead.rangeBytes
+		limit := time.Duration(4+responses)*m.config.latency + handOver
 		if waited := time.Since(began); waited > limit && m.calm() {
 			m.fail("cost: a backlog stopped flowing", fmt.Sprintf("p%d reached %d after %v, the limit is %v", p, next, waited, limit))
 		}

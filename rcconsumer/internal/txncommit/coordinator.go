@@ -64,7 +64,7 @@ func (c *coordinator) negotiate(ctx context.Context) error {
 		return nil
 	}
 	resp, err := broker.HedgeSlow(ctx, func(ctx context.Context) (*kmsg.ApiVersionsResponse, error) {
-		return kgoopt.RequestVersions(ctx, c.cl, c.cl)
+		return broker.RequestVersions(ctx, c.cl, c.cl)
 	})
 	if err != nil {
 		return err
@@ -117,7 +117,7 @@ func (c *coordinator) findGroupBroker(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	versions, err := kgoopt.RequestVersions(ctx, c.cl, found)
+	versions, err := broker.RequestVersions(ctx, c.cl, found)
 	if err != nil {
 		return err
 	}

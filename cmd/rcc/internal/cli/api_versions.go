@@ -71,17 +71,12 @@ func (h *handshake) ignoredVersion(ctx context.Context, client *kgo.Client, time
 	}
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	resp, err := RequestVersions(ctx, client, h.responder.Load())
-	return err == nil && resp.Version <= apiVersionsFallbacks[0] // kgo has used the highest that it advertises
-}
-
-// RequestVersions sends ApiVersions to one broker.
-func RequestVersions(ctx context.Context, client *kgo.Client, node int32) (*kmsg.ApiVersionsResponse, error) {
 	req := kmsg.NewPtrApiVersionsRequest()
-	software := client.OptValues(kgo.SoftwareNameAndVersion) // brokers reject a request without them
+	software := client.OptValues(kgo.SoftwareNameAndVersion)
 	req.ClientSoftwareName = software[0].(string)
 	req.ClientSoftwareVersion = software[1].(string)
-	return req.RequestWith(ctx, client.Broker(int(node)))
+	resp, err := req.RequestWith(ctx, client.Broker(int(h.responder.Load())))
+	return err == nil && resp.Version <= apiVersionsFallbacks[0] // kgo has used the highest that it advertises
 }
 
 // OnBrokerWrite implements [kgo.HookBrokerWrite].

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"slices"
 	"strconv"
 	"strings"
@@ -40,7 +41,11 @@ func (a *App) ClientOptions(command string, seeds []string) []kgo.Opt {
 	if versions := a.maxVersions.Load(); versions != nil {
 		opts = append(opts, kgo.MaxVersions(versions))
 	}
-	opts = append(opts, kgo.WithLogger(a.ClientLogger()))
+	if a.Verbose {
+		opts = append(opts, kgo.WithLogger(a.debugLogger()))
+	} else { // a consumer without a logger would repeat a command's own report of a leak
+		opts = append(opts, kgo.WithLogger(kgo.BasicLogger(io.Discard, kgo.LogLevelNone, nil)))
+	}
 	return append(opts, a.Config.Options()...)
 }
 

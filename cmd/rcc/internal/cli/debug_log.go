@@ -1,19 +1,15 @@
 package cli
 
 import (
-	"io"
 	"strings"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// ClientLogger returns a logger that prints only with -v. The clients log request names, addresses
+// debugLogger returns the logger for -v. The clients log request names, addresses
 // and errors, but no credentials, properties or record contents.
-func (a *App) ClientLogger() kgo.Logger {
-	if !a.Verbose { // a consumer without a logger would repeat a command's own report of a leak
-		return kgo.BasicLogger(io.Discard, kgo.LogLevelNone, nil)
-	}
+func (a *App) debugLogger() kgo.Logger {
 	return kgo.BasicLogger(debugWriter{a}, kgo.LogLevelDebug, func() string { return time.Now().UTC().Format("15:04:05.000Z ") })
 }
 

@@ -9,7 +9,6 @@ import (
 
 	"example.com/readcommitted/abortset"
 	"example.com/readcommitted/batchdecode"
-	"example.com/readcommitted/cmd/rcc/internal/cli"
 	"example.com/readcommitted/cmd/rcc/internal/leader"
 	"example.com/readcommitted/internal/broker"
 	"example.com/readcommitted/internal/pass"
@@ -285,10 +284,10 @@ func (f *lastFinder) keepsMarkers(ctx context.Context, node int32) bool {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
 	client := f.leaders.Kgo
-	resp, err := cli.RequestVersions(ctx, client, node)
+	resp, err := broker.RequestVersions(ctx, client, client.Broker(int(node)))
 	if f.keepingMarkers == nil {
 		f.keepingMarkers = make(map[int32]bool)
 	}
-	f.keepingMarkers[node] = err != nil || resp.ErrorCode != 0 || broker.KeepsMarkers(resp)
+	f.keepingMarkers[node] = err != nil || broker.KeepsMarkers(resp)
 	return f.keepingMarkers[node]
 }

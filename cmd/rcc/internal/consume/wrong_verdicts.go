@@ -100,6 +100,12 @@ func (w *wrongVerdicts) OnAnomaly(a rcconsumer.Anomaly) {
 	}
 }
 
+// OnMissingMarker implements [rcconsumer.HookMissingMarker].
+func (w *wrongVerdicts) OnMissingMarker(a rcconsumer.Anomaly) {
+	a.Detail = "a transaction's marker is missing, so the broker's list of aborted transactions has decided it: " + a.Detail
+	w.OnAnomaly(a)
+}
+
 // advance records how far a partition has been printed and passed.
 func (w *wrongVerdicts) advance(topic string, partition int32, printed, passed int64) {
 	w.mu.Lock()

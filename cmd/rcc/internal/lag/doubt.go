@@ -38,7 +38,7 @@ func (t *tail) scan(scanner *pass.Scanner, fetched *leader.Fetched, replicaFetch
 	}
 	o := listed
 	if !t.dated {
-		o.Hold = pass.Hold{Below: t.lso, ReplicaFetchBytes: replicaFetchBytes, OutcomeOnly: true}
+		o.Hold = pass.Hold{Below: t.lso, ReplicaFetchBytes: replicaFetchBytes}
 	}
 	if t.doubt != nil {
 		o.Hold.Outcomes = &t.doubt.outcomes

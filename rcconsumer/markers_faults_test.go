@@ -15,7 +15,7 @@ import (
 	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
 
-func TestFailedSearchContinuesAtTheOrdinaryLimits(t *testing.T) {
+func TestWaitKeepsToTheOrdinaryLimits(t *testing.T) {
 	log := transactions("cacacac", 700_000, 1<<20)
 	for name, test := range map[string]struct {
 		partitions, proxyBytes int
@@ -43,7 +43,7 @@ func TestFailedSearchContinuesAtTheOrdinaryLimits(t *testing.T) {
 }
 
 // Before Kafka 3.8, a read from tiered storage expires with the request's max wait.
-func TestSearchLeavesTimeForARemoteRead(t *testing.T) {
+func TestWaitLeavesTimeForARemoteRead(t *testing.T) {
 	rctest.WithEnv(t, 1, 4, func(t *testing.T, env *rctest.Env) {
 		r := newReplicaRead(t, env, modestLink)
 		r.add(4, transactions("cac", 1_200_000, 1<<20), insideFirstTxn)
@@ -63,7 +63,7 @@ func TestSeekAfterAWrongVerdictReadsAgain(t *testing.T) {
 					stub.Aborted = batchtest.Aborted(7, 1)
 					stub.MaxBatches = 1
 				})
-				c := env.Consumer(rctest.StartAt(1))
+				c := env.Consumer(rctest.StartAt(1), oneBatchFirst)
 				rctest.Eventually(t, "the last record", func() bool { return c.BufferedFetchRecords() == 1 })
 				if !keepsItsRead {
 					require.Equal(t, []int64{4}, rctest.ReadOffsets(t, c, 1))
@@ -91,12 +91,14 @@ func TestSeekBeforeTheMarkerForgetsAListedAbort(t *testing.T) {
 	})
 }
 
-func TestSeekAfterALeakSearches(t *testing.T) {
+func TestSeekAfterALeakFollowsTheMarker(t *testing.T) {
 	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
-		stub := env.Stub(0, batchtest.Data(0, 0), batchtest.Data(1, 1).Txn(7), batchtest.Abort(2, 7), batchtest.Data(3, 3))
+		stub := env.Stub(0, batchtest.Data(0, 0), recordOf(1, 7))
 		env.Update(func() { stub.MaxBatches = 1 })
 		c := env.Consumer(rctest.StartAt(0))
-		require.Equal(t, []int64{0, 1, 3}, rctest.ReadOffsets(t, c, 3))
+		require.Equal(t, []int64{0, 1}, rctest.ReadOffsets(t, c, 2))
+		env.AppendLog(stub, batchtest.Abort(2, 7), batchtest.Data(3, 3))
+		require.Equal(t, []int64{3}, rctest.ReadOffsets(t, c, 1))
 		rctest.Seek(c, 1)
 		require.Equal(t, []int64{3}, rctest.ReadOffsets(t, c, 1))
 	})

@@ -23,10 +23,10 @@ import (
 	"example.com/readcommitted/rcconsumer/internal/readahead"
 )
 
-var searchCases = flag.Uint64("search-cases", 0, "number of cases in TestRandomReplicas and the other tests of its programs (0 uses the tier's default)")
+var replicaCases = flag.Uint64("replica-cases", 0, "number of cases in TestRandomReplicas and the other tests of its programs (0 uses the tier's default)")
 
-// searchCase is a program that reads random logs from replicas that have caught up.
-type searchCase struct {
+// replicaCase is a program that reads random logs from replicas that have caught up.
+type replicaCase struct {
 	Program             string
 	Brokers, Partitions int
 	AppendBytes         int
@@ -47,9 +47,9 @@ func logUniform(r *rand.Rand, low, high int) int {
 	return int(float64(low) * math.Pow(float64(high)/float64(low), r.Float64()))
 }
 
-func drawSearchCase(r *rand.Rand) searchCase {
+func drawReplicaCase(r *rand.Rand) replicaCase {
 	const totalBytes = 40 << 20
-	sc := searchCase{
+	sc := replicaCase{
 		Program: pick(r, "poll", "poll", "pause", "seek", "seek before each poll", "session"), Brokers: pick(r, 1, 1, 3),
 		AppendBytes:    pick(r, 256<<10, 1<<20, 1<<20, 10<<20),
 		PartitionBytes: pick[int32](r, 0, 0, 1, 16<<10, 64<<10, 512<<10), ResponseBytes: pick[int32](r, 0, 0, 64<<10, 512<<10),
@@ -96,7 +96,7 @@ func drawReplica(r *rand.Rand, logBytes, appendBytes int) *batchtest.Replica {
 	return log
 }
 
-func (sc *searchCase) options() (opts []kgo.Opt) {
+func (sc *replicaCase) options() (opts []kgo.Opt) {
 	for opt, set := range map[*kgo.Opt]bool{
 		new(kgo.Opt(kgo.FetchMaxPartitionBytes(sc.PartitionBytes))):   sc.PartitionBytes > 0,
 		new(kgo.Opt(kgo.FetchMaxBytes(sc.ResponseBytes))):             sc.ResponseBytes > 0,
@@ -114,15 +114,15 @@ func (sc *searchCase) options() (opts []kgo.Opt) {
 	return opts
 }
 
-// searchCost is the outcome of a case.
-type searchCost struct {
+// replicaCost is the outcome of a case.
+type replicaCost struct {
 	took, liveWait time.Duration
 	bytes          int64 // of whole batches; the waste of truncated ones depends on the limits
 	hidden         bool  // a response hid an aborted transaction
 }
 
 // run runs the program, with a partition that gets a live record at a time. A control trusts each list.
-func (sc *searchCase) run(t *testing.T, seed uint64, control bool) (cost searchCost) {
+func (sc *replicaCase) run(t *testing.T, seed uint64, control bool) (cost replicaCost) {
 	rctest.WithSerialEnv(t, sc.Brokers, int32(sc.Partitions+1), func(t *testing.T, env *rctest.Env) {
 		r := newReplicaRead(t, env, sc.Shape)
 		r.mayLeak = control
@@ -141,7 +141,7 @@ func (sc *searchCase) run(t *testing.T, seed uint64, control bool) (cost searchC
 		})
 		opts := append(sc.options(), rcconsumer.ReplicaFetchBytes(int32(sc.AppendBytes)))
 		if control {
-			opts = append(opts, rcconsumer.ReplicaFetchBytes(1))
+			opts = append(opts, trustList)
 		}
 		step := sc.program(r, newRandom(seed), opts)
 		for n := 0; !r.done(); n++ {
@@ -157,7 +157,7 @@ func (sc *searchCase) run(t *testing.T, seed uint64, control bool) (cost searchC
 }
 
 // program returns a step of the program.
-func (sc *searchCase) program(r *replicaRead, random *rand.Rand, opts []kgo.Opt) func(n int) {
+func (sc *replicaCase) program(r *replicaRead, random *rand.Rand, opts []kgo.Opt) func(n int) {
 	const pollTimeout, disturbedSteps = 250 * time.Millisecond, 150
 	if sc.Program == "session" {
 		s := r.session(opts...)
@@ -194,7 +194,7 @@ func (sc *searchCase) program(r *replicaRead, random *rand.Rand, opts []kgo.Opt)
 }
 
 // checkRequests checks their sizes, and reports whether a response may have hidden an aborted transaction.
-func (sc *searchCase) checkRequests(r *replicaRead) (hidden bool) {
+func (sc *replicaCase) checkRequests(r *replicaRead) (hidden bool) {
 	limit := min(cmp.Or(int64(sc.ResponseBytes), 50<<20), cmp.Or(sc.BufferBytes, rcconsumer.DefaultBufferBytes))
 	for _, f := range r.env.FetchesSince(0) {
 		for _, topic := range f.Req.Topics {
@@ -211,14 +211,14 @@ func (sc *searchCase) checkRequests(r *replicaRead) (hidden bool) {
 }
 
 // Every program gets exactly the committed records. One that only polls is compared with a control that
-// does not search.
+// does not wait.
 func TestRandomReplicas(t *testing.T) {
 	const hides, compared = "a response hides an aborted transaction", "the cost is compared"
 	coverage := testseed.NewCoverage(t, map[string]int{hides: 8, compared: 8})
-	for i, seed := range testseed.Series(t, cmp.Or(*searchCases, kafkatest.ByTier[uint64](50, 150, 500))) {
+	for i, seed := range testseed.Series(t, cmp.Or(*replicaCases, kafkatest.ByTier[uint64](50, 150, 500))) {
 		t.Run(fmt.Sprint(i), func(t *testing.T) {
 			t.Parallel()
-			sc, c := drawSearchCase(rand.New(rand.NewPCG(seed, 0))), coverage.NewCase()
+			sc, c := drawReplicaCase(rand.New(rand.NewPCG(seed, 0))), coverage.NewCase()
 			t.Logf("%+v", sc)
 			cost := sc.run(t, seed, false)
 			c.Applies(hides, cost.hidden)

@@ -18,14 +18,14 @@ import (
 	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
 
-// The tests of this file cover the search for a transaction that Kafka may have omitted.
+// The tests of this file read replicas that omit aborted transactions from their lists.
 
 // replicaRead is a read of modelled replicas, which checks every record that a poll returns.
 type replicaRead struct {
 	t      *testing.T
 	env    *rctest.Env
 	link   *testnet.Link
-	client *rcconsumer.Consumer // of searchCase.program
+	client *rcconsumer.Consumer // of replicaCase.program
 	logs   map[int32]*batchtest.Replica
 	// stored follows the last returned record, or is the start or the target of the latest seek.
 	stored   map[int32]int64
@@ -156,24 +156,29 @@ var (
 	smallPartitions = kgo.FetchMaxPartitionBytes(64 << 10)
 	raisedAppends   = rcconsumer.ReplicaFetchBytes(10 << 20)
 	kafkaGo         = []kgo.Opt{ // the limits of rckafkago
-		kgo.FetchMaxBytes(1e6), kgo.FetchMaxPartitionBytes(1e6), rcconsumer.PrefetchBytes(1536 << 10), rcconsumer.BufferBytes(32 << 20),
+		kgo.FetchMaxBytes(1e6), kgo.FetchMaxPartitionBytes(1e6), rcconsumer.PrefetchBytes(1536 << 10), rcconsumer.BufferBytes(64 << 20),
 		rcconsumer.ReadAheadConnections(rcconsumer.DefaultReadAheadConnections),
 	}
 	modestLink = testnet.Shape{RoundTrip: 20 * time.Millisecond, Bandwidth: 20_000_000}
 )
 
-func TestRaisedReplicaFetchBytesLeaksOnlyWithoutTheOption(t *testing.T) {
+// The link is so slow that the time limit comes before the end of an append.
+func TestRaisedReplicaFetchBytesMattersOnlyBeyondTheLimits(t *testing.T) {
 	log := transactions("caa", 2_500_000, 10<<20)
 	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 		r := newReplicaRead(t, env, testnet.Shape{})
 		r.add(1, log, 0)
-		r.finish(r.consumer(raisedAppends))
+		r.finish(r.consumer())
+
+		r.link.SetShape(testnet.Shape{Bandwidth: 200_000})
+		r.stored[0] = 0
+		r.finish(r.consumer(raisedAppends, smallPartitions))
 
 		var warnings rctest.WarningLog
-		c := env.Consumer(rctest.StartAt(0), kgo.WithLogger(&warnings))
-		require.Greater(t, len(rctest.Drain(c)), len(log.Committed(0)))
-		require.Positive(t, c.Metrics().Anomalies[rcconsumer.AnomalyKindLeaked])
-		require.Contains(t, fmt.Sprint(warnings.Lines()), "set ReplicaFetchBytes")
+		c := env.Consumer(rctest.StartAt(0), kgo.WithLogger(&warnings), r.link.Option(), smallPartitions)
+		pollToPosition(t, c, log.End())
+		require.Positive(t, anomalies(c, rcconsumer.AnomalyKindLeaked))
+		require.Contains(t, fmt.Sprint(warnings.Lines()), "it had stopped waiting for the marker")
 	})
 }
 
@@ -181,17 +186,17 @@ func TestStartInsideLargeTransactionsOnManyPartitions(t *testing.T) {
 	const partitions = 96
 	log := transactions("c", 1_500_000, 0)
 	for name, test := range map[string]struct {
-		opts          []kgo.Opt
-		firstResponse int
-		downloads     float64 // small limits truncate more batches
+		opts      []kgo.Opt
+		firstMB   int     // downloaded before the first record, of 144
+		downloads float64 // without room, a wait downloads its batches again
 	}{
-		"small responses":         {[]kgo.Opt{kgo.FetchMaxBytes(512 << 10)}, 512 << 10, 1.1},
-		"kafka-go's limits":       {kafkaGo, 768 << 10, 1.1},
-		"64 KiB":                  {[]kgo.Opt{smallPartitions}, partitions * 64 << 10, 1.3},
-		"512 KiB":                 {[]kgo.Opt{kgo.FetchMaxPartitionBytes(512 << 10)}, partitions * 512 << 10, 1.3},
-		"small responses, raised": {[]kgo.Opt{kgo.FetchMaxBytes(512 << 10), raisedAppends}, 512 << 10, 1.1},
-		"64 KiB, raised":          {[]kgo.Opt{smallPartitions, raisedAppends}, partitions * 64 << 10, 1.3},
-		"64 KiB, and little room": {[]kgo.Opt{smallPartitions, rcconsumer.BufferBytes(2 << 20)}, 1 << 20, 1.3},
+		"small responses":         {[]kgo.Opt{kgo.FetchMaxBytes(512 << 10)}, 3, 1.1},
+		"kafka-go's limits":       {kafkaGo, 3, 1.1},
+		"64 KiB":                  {[]kgo.Opt{smallPartitions}, 25, 1.1},
+		"512 KiB":                 {[]kgo.Opt{kgo.FetchMaxPartitionBytes(512 << 10)}, 54, 1.3},
+		"small responses, raised": {[]kgo.Opt{kgo.FetchMaxBytes(512 << 10), raisedAppends}, 3, 1.1},
+		"64 KiB, raised":          {[]kgo.Opt{smallPartitions, raisedAppends}, 25, 1.1},
+		"64 KiB, and little room": {[]kgo.Opt{smallPartitions, rcconsumer.BufferBytes(2 << 20)}, 12, 2},
 	} {
 		t.Run(name, func(t *testing.T) {
 			if name != "small responses" {
@@ -205,8 +210,8 @@ func TestStartInsideLargeTransactionsOnManyPartitions(t *testing.T) {
 				for !slices.ContainsFunc(r.poll(c, time.Minute, 0), func(r *kgo.Record) bool { return r.Partition < partitions }) {
 					require.Less(t, env.Elapsed(), time.Minute)
 				}
-				require.Less(t, r.downloaded(), test.firstResponse+3_000_000)
-				require.Less(t, env.Elapsed(), time.Duration(test.firstResponse)*time.Second/20_000_000+450*time.Millisecond)
+				require.Less(t, r.downloaded(), test.firstMB*1_000_000)
+				require.Less(t, env.Elapsed(), 3*time.Second)
 				r.finish(c)
 				require.Less(t, r.downloads(), test.downloads)
 			})
@@ -214,7 +219,7 @@ func TestStartInsideLargeTransactionsOnManyPartitions(t *testing.T) {
 	}
 }
 
-func TestSeekBeforeEachPollRestartsNoSearch(t *testing.T) {
+func TestSeekBeforeEachPollRestartsNoWait(t *testing.T) {
 	log := transactions("ccaacc", 1_500_000, 10<<20)
 	for _, bandwidth := range []int{0, 1_000_000} {
 		for _, limit := range []int{0, 100} {
@@ -237,7 +242,7 @@ func TestSeekBeforeEachPollRestartsNoSearch(t *testing.T) {
 	}
 }
 
-func TestSeekBackSearchesNothingAgain(t *testing.T) {
+func TestSeekBackRaisesNoLimit(t *testing.T) {
 	log := transactions("caac", 200_000, 1<<20)
 	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 		r := newReplicaRead(t, env, testnet.Shape{})
@@ -256,8 +261,8 @@ func TestSeekBackSearchesNothingAgain(t *testing.T) {
 	})
 }
 
-func TestSearchHoldsUpNoOtherPartition(t *testing.T) {
-	const searchers, backlog = 8, 8
+func TestWaitHoldsUpNoOtherPartition(t *testing.T) {
+	const waiting, backlog = 8, 8
 	log, plain := transactions("cc", 3_000_000, 0), new(batchtest.Replica)
 	for range 1000 {
 		plain.Write(batchtest.NoTxn, 16, 1000)
@@ -271,14 +276,14 @@ func TestSearchHoldsUpNoOtherPartition(t *testing.T) {
 		"small responses":  {kgo.FetchMaxBytes(64 << 10), 20_000_000},
 	} {
 		t.Run(name, func(t *testing.T) {
-			rctest.WithEnv(t, 1, searchers+2, func(t *testing.T, env *rctest.Env) {
+			rctest.WithEnv(t, 1, waiting+2, func(t *testing.T, env *rctest.Env) {
 				r := newReplicaRead(t, env, testnet.Shape{RoundTrip: 20 * time.Millisecond, Bandwidth: test.bandwidth})
-				r.add(searchers, log, insideFirstTxn)
+				r.add(waiting, log, insideFirstTxn)
 				r.add(1, plain, 0)
 				live := r.addLive()
 				c := r.consumer(test.opt, raisedAppends)
 				var longestBacklog, backlogAt time.Duration
-				for r.stored[searchers-1] == insideFirstTxn {
+				for r.stored[waiting-1] == insideFirstTxn {
 					live.check()
 					before := r.stored[backlog]
 					r.poll(c, time.Minute, 0)
@@ -295,28 +300,29 @@ func TestSearchHoldsUpNoOtherPartition(t *testing.T) {
 	}
 }
 
-func TestSearchesShareTheResponsesForASlowApplication(t *testing.T) {
+// Each marker releases 1.5 s of work at once, so a round of all partitions takes 36 s. The logs have three.
+func TestWaitsStarveNoPartitionOfASlowApplication(t *testing.T) {
 	const partitions = 24
-	log := transactions("c", 1_500_000, 0)
+	log := transactions("ccc", 1_500_000, 0)
 	rctest.WithEnv(t, 1, partitions, func(t *testing.T, env *rctest.Env) {
 		r := newReplicaRead(t, env, testnet.Shape{RoundTrip: time.Millisecond, Bandwidth: 100_000_000})
 		r.add(partitions, log, insideFirstTxn)
 		c := r.consumer(kafkaGo...)
 		for slices.Contains(slices.Collect(maps.Values(r.stored)), insideFirstTxn) {
-			require.Less(t, env.Elapsed(), 10*time.Second, "a partition has returned nothing: %v", r.stored)
+			require.Less(t, env.Elapsed(), 45*time.Second, "a partition has returned nothing: %v", r.stored)
 			env.Sleep(time.Duration(len(r.poll(c, time.Second, 100))) * time.Millisecond)
 		}
 	})
 }
 
 // The loop pauses each partition while it handles its records, so the buffer fills with paused ones.
-func TestEvictionsRepeatNoSearch(t *testing.T) {
+func TestEvictionsRepeatNoWait(t *testing.T) {
 	kafkatest.SkipIfShort(t, "moves hundreds of megabytes")
 	const partitions, buffer = 80, 32 << 20
 	for name, test := range map[string]struct {
 		outcomes string
 		opt      kgo.Opt
-		searched float64 // part of the log
+		skimmed  float64 // part of the log
 	}{
 		"committed": {"c", kgo.WithHooks(), 0},
 		"aborts":    {"cac", kgo.WithHooks(), 1.0 / 3},
@@ -344,13 +350,13 @@ func TestEvictionsRepeatNoSearch(t *testing.T) {
 						}
 					}
 				}
-				require.Less(t, r.downloads(), 1.5+3*buffer/float64(r.logBytes)+test.searched)
+				require.Less(t, r.downloads(), 1.5+3*buffer/float64(r.logBytes)+test.skimmed)
 			})
 		})
 	}
 }
 
-func TestAbortsOfASessionRepeatNoSearch(t *testing.T) {
+func TestAbortsOfASessionRepeatNoWait(t *testing.T) {
 	const partitions = 12
 	log := transactions("cc", 1_500_000, 0)
 	rctest.WithEnv(t, 1, partitions, func(t *testing.T, env *rctest.Env) {
@@ -360,7 +366,7 @@ func TestAbortsOfASessionRepeatNoSearch(t *testing.T) {
 		for n := 1; !r.done(); n++ {
 			r.transact(s, time.Minute, 500, n%5 != 0)
 		}
-		require.Less(t, r.downloads(), 2.0)
+		require.Less(t, r.downloads(), 2.4, "an abort discards the buffer, which has whole transactions")
 	})
 }
 
@@ -389,8 +395,8 @@ func (r *replicaRead) transact(s *rcconsumer.GroupTransactSession, d time.Durati
 	}
 }
 
-// Each response has one batch. These partitions lack so little that a search gets no higher limit.
-func TestSearchNearTheLogEndKeepsNoLivePartitionWaiting(t *testing.T) {
+// Each response has one batch. These partitions lack so little that they count as live.
+func TestWaitNearTheLogEndKeepsNoLivePartitionWaiting(t *testing.T) {
 	log := new(batchtest.Replica)
 	log.WriteTxn(1, true, 40, 1, 1000)
 	log.Replicate(func() int { return 1 << 20 })

@@ -1,0 +1,337 @@
+package pass
+
+import (
+	"maps"
+	"slices"
+	"time"
+	"unsafe"
+
+	"example.com/readcommitted/abortset"
+)
+
+// Without a limit, one large or slow transaction delays its partition for as long as its download takes, and one
+// missing marker stops it. So a limited MarkerWait gives up on a distant marker, and lets the lists decide:
+//
+//	producer 7    ? ? ? ? ? ? ? ? ? ? ? ? ? ? ? ? ? ? ?     A
+//	              |---------|                       |
+//	              ReplicaFetchBytes                 MaxWaitBytes, or MaxWaitTime
+//
+// A replica that has caught up can omit the transaction from the lists of its first ReplicaFetchBytes; see
+// [abortset.Doubt]. So those bytes are read in any case, and every list counts for all batches that wait.
+
+// The limits of a wait, from a transaction's first waiting batch.
+const (
+	MaxWaitBytes = 32 << 20
+	MaxWaitTime  = 5 * time.Second
+)
+
+// Waited is the time for which a batch has waited for its marker.
+type Waited struct {
+	ProducerID, LastOffset int64
+	For                    time.Duration
+}
+
+// txnWait is the wait of a transaction that was open at the end of a response. The txnLedger cannot hold this,
+// because it forgets transactions and goes back.
+type txnWait struct {
+	producer int64
+	// Between first and end, the producer has only data of this transaction. last is the last offset of that data.
+	first, last, end int64
+	epoch            int16
+	ended            bool  // the batch at end has ended it
+	bytes            int64 // of the log between first and end, as far as it was read
+
+	// listedTo is the end of the latest response at read_committed, and listedBytes the part of bytes below it.
+	listedTo, listedBytes int64
+	// A list has named the transaction for its batches between these offsets.
+	abortedFrom, abortedTo int64
+
+	// began is on the clock of the waitLimit. It counts only if started is set: a transaction beyond the LSO does not wait.
+	began   time.Duration
+	started bool
+
+	unmarked bool // a later response has reached the end of the log without its marker
+	reread   bool // its first waiting batch has been fetched again since
+	reported bool // a list has omitted it, and another has not
+	decided  bool // the lists have decided some of its batches
+}
+
+func (t *txnWait) contains(h *abortset.Batch) bool {
+	return t.first <= h.LastOffset && h.LastOffset < t.end
+}
+
+// continuesWith reports whether a batch of its producer is no sign of its end.
+func (t *txnWait) continuesWith(h *abortset.Batch) bool {
+	return h.Kind == abortset.Transactional && h.ProducerEpoch == t.epoch
+}
+
+func (t *txnWait) named(h *abortset.Batch) bool {
+	return t.abortedFrom <= h.LastOffset && h.BaseOffset < t.abortedTo
+}
+
+func (t *txnWait) start(now time.Duration) {
+	if !t.started {
+		t.started = true
+		t.began = now
+	}
+}
+
+// follow applies a batch of the producer, from a response that was fetched at from. It reports whether the batch
+// belongs to the transaction.
+func (t *txnWait) follow(h *abortset.Batch, from int64) bool {
+	// After a seek forwards, the skipped offsets may have the marker.
+	continues := !t.ended && from <= t.end && t.end <= h.LastOffset
+	switch {
+	case !continues && !t.contains(h):
+		return false
+	case !t.continuesWith(h):
+		// This can be below end, in what was an offset gap on another replica.
+		t.ended = true
+		t.end = h.BaseOffset
+		t.last = min(t.last, t.end-1)
+		t.abortedTo = min(t.abortedTo, t.end)
+		return false
+	default:
+		t.last = max(t.last, h.LastOffset)
+		return true
+	}
+}
+
+// name records that a list has the transaction for the batches between two offsets.
+func (t *txnWait) name(from, to int64) {
+	if from > t.abortedTo || to < t.abortedFrom {
+		// An offset gap in between may hide markers, and with them a committed transaction.
+		t.abortedFrom = from
+		t.abortedTo = to
+	}
+	t.abortedFrom = min(t.abortedFrom, from)
+	t.abortedTo = max(t.abortedTo, to)
+}
+
+// reach returns the offset up to which the producer's batches belong to a transaction that is open at from. After an
+// offset gap, they may be of a later one. A list that has outlived its marker must not drop those.
+func (t *txnWait) reach(headers []abortset.Batch, from int64) int64 {
+	for _, h := range headers[indexOf(headers, from):] {
+		own := h.ProducerID == t.producer && h.Kind != abortset.Plain && h.Kind != abortset.OtherControl
+		if h.BaseOffset > from || (own && !t.continuesWith(&h)) {
+			break
+		}
+		from = h.LastOffset + 1
+	}
+	return from
+}
+
+// waitLimit measures the waits of one partition. It is a cache: a forgotten transaction waits again.
+type waitLimit struct {
+	replicaFetchBytes int64
+
+	clock time.Duration // the sum of the calls of MarkerWait.Elapse
+	txns  map[int64][]*txnWait
+	count int // of txns, as of the latest trim
+	// The batches below trustedBelow do not wait, because no read gets beyond it.
+	trustedBelow int64
+	// reread has the batches that are read a second time, because their list contradicts a marker after a gap.
+	reread gap
+}
+
+// observeBatches applies a response once the ledger has it. Like observeList, it may be repeated.
+func (l *waitLimit) observeBatches(r *listedResponse, ledger *txnLedger) {
+	sb, from := &r.batches, r.from
+	firstOpen := ledger.firstOpen()
+	for i := range sb.headers {
+		h := &sb.headers[i]
+		if h.Kind == abortset.Plain || h.Kind == abortset.OtherControl {
+			continue
+		}
+		known := false
+		for _, t := range l.txns[h.ProducerID] {
+			known = t.follow(h, from) || known
+		}
+		if known || h.BaseOffset < firstOpen || !sb.needsMarker(i) {
+			continue
+		}
+		if _, open := ledger.find(h); open {
+			l.add(h, max(from, h.BaseOffset))
+		}
+	}
+
+	for t := range l.all {
+		if !t.ended && from <= t.end && t.end < sb.end() {
+			t.bytes += sb.sizeFrom(t.end)
+			t.end = sb.end()
+		}
+	}
+}
+
+// add begins a transaction with a batch. Nothing from end on has been counted.
+func (l *waitLimit) add(h *abortset.Batch, end int64) *txnWait {
+	t := &txnWait{producer: h.ProducerID, first: h.BaseOffset, last: h.LastOffset, end: end, epoch: h.ProducerEpoch, listedTo: h.BaseOffset}
+	if l.txns == nil {
+		l.txns = make(map[int64][]*txnWait)
+	}
+	l.txns[h.ProducerID] = append(l.txns[h.ProducerID], t)
+	return t
+}
+
+func (l *waitLimit) all(yield func(*txnWait) bool) {
+	for _, txns := range l.txns {
+		for _, t := range txns {
+			if !yield(t) {
+				return
+			}
+		}
+	}
+}
+
+// observeEnd notes the waiting transactions that have been read up to a high watermark. It must precede
+// observeList: a broker reads that offset before the records, so the response that begins a wait may have an old one.
+func (l *waitLimit) observeEnd(highWatermark int64) {
+	for t := range l.all {
+		t.unmarked = t.unmarked || (t.started && !t.ended && t.end >= highWatermark)
+	}
+}
+
+// observeList follows observeBatches. showsEnds is set if a transaction cannot end without a trace, so that the
+// verdict of an earlier list extends into this response, whose own list may omit the transaction.
+func (l *waitLimit) observeList(r *listedResponse, showsEnds bool) {
+	sb, from, end := &r.batches, r.from, r.batches.end()
+	inView := func(t *txnWait) bool { return t.first < end && from <= t.end }
+	for t := range l.all {
+		if showsEnds && t.abortedTo > 0 && from <= t.abortedTo {
+			t.abortedTo = t.reach(sb.headers, t.abortedTo)
+		}
+		if r.stable && inView(t) {
+			t.start(l.clock)
+			t.listedBytes += sb.sizeFrom(t.listedTo)
+			t.listedTo = max(t.listedTo, end)
+		}
+	}
+	if !r.stable || len(l.txns) == 0 {
+		return
+	}
+
+	// The list has the transactions whose markers are in the response or after it, and so also the producer's earlier
+	// and later ones.
+	start := min(from, r.headers[0].BaseOffset)
+	for _, a := range r.list {
+		for _, t := range l.txns[a.ProducerID] {
+			if !inView(t) || a.FirstOffset >= end {
+				continue
+			}
+			first, to := max(t.first, a.FirstOffset), min(t.end, t.reach(r.headers, max(start, a.FirstOffset)))
+			if first < to {
+				t.name(first, to)
+			}
+		}
+	}
+}
+
+// find returns the wait of a batch, or nil.
+func (l *waitLimit) find(h *abortset.Batch) *txnWait {
+	for _, t := range l.txns[h.ProducerID] {
+		if t.contains(h) {
+			return t
+		}
+	}
+	return nil
+}
+
+// await returns the wait of a batch whose transaction has no marker below seen.
+func (l *waitLimit) await(h *abortset.Batch, seen int64, earlier Waited) *txnWait {
+	t := l.find(h)
+	if t == nil {
+		t = l.add(h, seen)
+	}
+
+	if t.ended {
+		// The ledger has forgotten the marker. With the old bytes and time, the lists would decide just before it.
+		t.ended = false
+		t.end = seen
+		t.bytes = 0
+		t.started = false
+		t.unmarked = false
+	}
+	t.end = max(t.end, seen)
+	t.last = max(t.last, h.LastOffset)
+	t.start(l.clock)
+	if earlier.For > 0 && earlier.ProducerID == h.ProducerID && earlier.LastOffset == h.LastOffset {
+		t.began = min(t.began, l.clock-earlier.For)
+	}
+	return t
+}
+
+// findNamed returns the wait of a batch if any list has had its transaction, or nil.
+func (l *waitLimit) findNamed(h *abortset.Batch) *txnWait {
+	for _, t := range l.txns[h.ProducerID] {
+		if t.named(h) {
+			return t
+		}
+	}
+	return nil
+}
+
+// decided reports whether the lists have decided a part of the transaction of a batch.
+func (l *waitLimit) decided(h *abortset.Batch) bool {
+	return slices.ContainsFunc(l.txns[h.ProducerID], func(t *txnWait) bool { return t.decided && t.contains(h) })
+}
+
+// restart forgets all that responses have shown from an offset on, and all lists. A transaction that the lists have
+// decided stays so, or its rest could be held.
+func (l *waitLimit) restart(offset int64) {
+	l.retain(func(t *txnWait) bool {
+		if !t.decided || t.first >= offset || (t.ended && t.end < offset) {
+			return false
+		}
+		end := min(t.end, offset)
+		*t = txnWait{producer: t.producer, first: t.first, last: min(t.last, end-1), end: end, epoch: t.epoch, listedTo: end, decided: true}
+		return true
+	})
+	l.trustedBelow = 0
+	l.reread = gap{}
+}
+
+// maxIdleTxns bounds the transactions outside the offsets that are being read. Without markers, none would ever end.
+const maxIdleTxns = 256
+
+// trim forgets the transactions that no batch from an offset on needs. seen is that of the ledger.
+func (l *waitLimit) trim(below, seen int64) {
+	idle := 0
+	l.retain(func(t *txnWait) bool {
+		switch passed := t.last < below; {
+		case t.ended && (passed || (!t.decided && t.abortedTo == 0)): // the ledger has all that is left to know
+			return false
+		case passed && !t.decided:
+			return false
+		case passed, t.first >= seen:
+			idle++
+			return idle <= maxIdleTxns
+		default:
+			return true
+		}
+	})
+}
+
+func (l *waitLimit) retain(keep func(*txnWait) bool) {
+	peak := len(l.txns)
+	l.count = 0
+	for producer, txns := range l.txns {
+		txns = slices.DeleteFunc(txns, func(t *txnWait) bool { return !keep(t) })
+		l.count += len(txns)
+		if len(txns) == 0 {
+			delete(l.txns, producer)
+		} else {
+			l.txns[producer] = txns
+		}
+	}
+	if len(l.txns) < peak/2 { // a map never shrinks
+		l.txns = maps.Collect(maps.All(l.txns))
+	}
+}
+
+// bytes returns the memory of the waits, with their shares of the map. It is 0 for nil.
+func (l *waitLimit) bytes() int {
+	if l == nil {
+		return 0
+	}
+	return l.count * (int(unsafe.Sizeof(txnWait{})) + 64)
+}

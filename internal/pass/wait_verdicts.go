@@ -1,0 +1,317 @@
+package pass
+
+import (
+	"fmt"
+	"slices"
+
+	"example.com/readcommitted/abortset"
+)
+
+// This file turns the outcomes of a MarkerWait into verdicts.
+
+// Undecidable is a batch whose marker may be lost.
+type Undecidable struct {
+	abortset.Batch
+	Reason string
+	// NeverWritten is set if the log has no place for the marker, so that no replica has it.
+	NeverWritten bool
+}
+
+// withoutMarker describes a batch of a transaction that has ended as markerGone.
+func withoutMarker(h *abortset.Batch, t *txn) *Undecidable {
+	if t.evidence == OtherEpoch {
+		return &Undecidable{Batch: *h, NeverWritten: true, Reason: fmt.Sprintf(
+			"the batch has producer epoch %d, and the producer's data of another epoch follows at offset %d, with no marker and no gap in between", h.ProducerEpoch, t.end)}
+	}
+	return &Undecidable{Batch: *h, Reason: fmt.Sprintf("the producer's batch at offset %d shows that the transaction has ended, but its marker is gone", t.end)}
+}
+
+// contradictedAcrossGap describes a batch whose list differs from a marker after an offset gap.
+func contradictedAcrossGap(h *abortset.Batch, t *txn) *Undecidable {
+	return &Undecidable{Batch: *h, Reason: fmt.Sprintf("the broker's list contradicts the marker at offset %d, and compaction may have removed an earlier marker", t.end)}
+}
+
+// decide moves the leading batches whose outcomes are known to res: first from w.waiting, and then from fresh,
+// which is a part of r. Without a response, r is nil. decide reports whether w.head must wait for its marker.
+func (w *MarkerWait) decide(o *Options, fresh *scannedBatches, r *listedResponse, res *Result) (waits bool) {
+	if len(w.waiting) == 0 && len(fresh.headers) == 0 {
+		// head had no room for a copy. The loop would find nothing undecided and end the skim, so the same batches
+		// would be fetched forever.
+		_, open := w.ledger.find(&w.head)
+		return open && w.headWaits()
+	}
+
+	for {
+		// The waiting batches have the lower offsets. res.Next must not pass them, or their records are lost.
+		sb := fresh
+		if len(w.waiting) > 0 {
+			sb = &w.waiting[0]
+		}
+
+		var decided scannedBatches
+		decided, *sb = sb.split(w.judge(sb, sb == fresh, res))
+		decided.appendTo(o, res)
+		if w.limit != nil && o.Audit != nil {
+			decided.auditInto(o.Audit, res)
+		}
+		if sb != fresh {
+			res.Wait.Released += sb.start - decided.start
+		}
+
+		switch {
+		case len(sb.headers) > 0:
+			w.head = sb.headers[0]
+			if !sb.batches[0].baseUnknown {
+				// A second read of head begins in this gap.
+				w.gaps.learn(gap{res.Next, w.head.BaseOffset})
+			}
+			if ended, open := w.ledger.find(&w.head); open || ended != nil {
+				// If its transaction has ended, head is undecidable or must be read again. Reading on would not help.
+				return open && w.headWaits()
+			}
+			// The ledger may have passed the marker and forgotten it, so reading on would never find it.
+			w.observeAgain(fresh, r)
+		case sb == fresh:
+			return false
+		default:
+			w.copyBytes -= sb.memory
+			w.waiting = slices.Delete(w.waiting, 0, 1)
+		}
+	}
+}
+
+// observeAgain teaches the ledger the transaction of head, which it has forgotten.
+func (w *MarkerWait) observeAgain(fresh *scannedBatches, r *listedResponse) {
+	// Without the bookmark, each overlapping transaction would be skimmed from its start.
+	w.ledger.addBookmark()
+	w.ledger.restart(w.head.BaseOffset)
+	for i := range w.waiting {
+		w.ledger.observe(&w.waiting[i])
+	}
+	w.ledger.observe(fresh)
+	if w.limit != nil && r != nil {
+		// Only now are the response's open transactions known. Without its list, they would be read again for one.
+		w.limit.observeBatches(r, &w.ledger)
+		w.limit.observeList(r, !w.in.HidesMarkers)
+	}
+}
+
+// headWaits reports whether to read on for head, whose transaction is open. Otherwise it must be fetched again.
+func (w *MarkerWait) headWaits() bool {
+	if w.limit == nil {
+		return true
+	}
+	t := w.await(&w.head)
+	if t.unmarked && !t.reread && w.ledger.gapFollows(&w.head) {
+		// Compaction has probably removed head together with its marker. Only a Fetch at head shows that.
+		t.reread = true
+		return false
+	}
+	return !w.limitReached(&w.head, t)
+}
+
+func (w *MarkerWait) await(h *abortset.Batch) *txnWait {
+	return w.limit.await(h, w.ledger.seen, w.in.Earlier)
+}
+
+// limitReached reports whether the lists decide a batch whose marker has not been read.
+func (w *MarkerWait) limitReached(h *abortset.Batch, t *txnWait) bool {
+	switch {
+	case h.LastOffset < w.limit.trustedBelow:
+		return true
+	case w.needsLists(t):
+		return false
+	case w.in.HidesMarkers:
+		return true
+	case t.named(h) && (t.bytes >= w.limit.replicaFetchBytes || !w.mayLookAhead(t)):
+		// It cannot leak. A killed producer's marker comes only at its timeout, and all later records would wait.
+		return true
+	default:
+		return t.bytes >= MaxWaitBytes || w.limit.clock-t.began > MaxWaitTime
+	}
+}
+
+// needsLists reports whether all lists so far may have omitted the transaction, and a later one would not.
+func (w *MarkerWait) needsLists(t *txnWait) bool {
+	return t.listedBytes < w.limit.replicaFetchBytes && w.hasStableRecords(t.listedTo)
+}
+
+// judge replaces the list's verdicts with the markers', and returns the index of the first batch that it
+// cannot decide. fresh is set if no marker was read later than the batches.
+func (w *MarkerWait) judge(sb *scannedBatches, fresh bool, res *Result) int {
+	for i := range sb.headers {
+		if !sb.needsMarker(i) {
+			// A batch that compaction has emptied does not wait either. Its marker may be gone, so it could wait
+			// forever.
+			continue
+		}
+
+		var decided bool
+		switch t, open := w.ledger.find(&sb.headers[i]); {
+		case t != nil:
+			decided = w.judgeEnded(sb, i, t, fresh, res)
+		case open && w.limit != nil:
+			decided = w.judgeOpen(sb, i, fresh, res)
+		}
+		if !decided {
+			return i
+		}
+	}
+	return len(sb.headers)
+}
+
+// judgeOpen lets the lists decide batch i once its wait has reached a limit.
+func (w *MarkerWait) judgeOpen(sb *scannedBatches, i int, fresh bool, res *Result) (decided bool) {
+	h := &sb.headers[i]
+	t := w.await(h)
+	if !w.limitReached(h, t) || (!fresh && w.gapFollows(h)) {
+		// In the second case, the gap may be the batch's abort marker, which the cleaner has also taken from its list.
+		return false
+	}
+	if t.unmarked && !t.decided {
+		w.warn(&Undecidable{Batch: *h, Reason: "the log ends without its marker"}, res)
+	}
+	t.decided = true
+	sb.verdicts[i] = w.listVerdict(sb, i, res)
+	return true
+}
+
+// judgeEnded decides batch i, whose transaction is t.
+func (w *MarkerWait) judgeEnded(sb *scannedBatches, i int, t *txn, fresh bool, res *Result) (decided bool) {
+	h := &sb.headers[i]
+	verdict, anomaly := abortset.Deliver, abortset.Contradicted
+	if t.ending == aborted {
+		verdict = abortset.Drop
+		anomaly = abortset.Missing
+	}
+
+	beforeGap := h.BaseOffset < t.unbrokenFrom
+	switch {
+	case beforeGap && w.in.HidesMarkers:
+		// Such a broker's gaps may have markers at any time, so a second read would tell no more.
+		verdict = w.listVerdict(sb, i, res)
+	case beforeGap && !fresh:
+		// Compaction may have removed this batch and its own marker since we read it. The marker that we found
+		// would then belong to a later transaction, so read the batch again. This case precedes the others, because they
+		// could return aborted records, or stop a partition whose log is healthy.
+		return false
+	case t.ending == markerGone:
+		// The batch still has records, so the replica lacks its marker. The next case would take it for
+		// committed if the list omits it, and could return aborted records.
+		return w.judgeUnmarked(sb, i, t, res)
+	case verdict == sb.verdicts[i]:
+		// The list and the marker agree, which is enough even across an offset gap. The cases below are for
+		// disagreements, and would stop a compacted partition or report a false anomaly.
+	case w.in.ByName && t.end >= w.rereadTo && (!fresh || t.end < w.newFrom):
+		// The batch and the marker came in different responses, and the topic may have been recreated in between. A
+		// commit marker of one log must not release an aborted batch of the other, so read both again. Do so only
+		// once, or a list that is really wrong would stall the partition.
+		w.rereadTo = max(w.ledger.seen, t.end+1)
+		res.Wait.reread = true
+		return false
+	case beforeGap:
+		// Either the list is wrong, or the batch's own marker was in the gap. Trusting either source could return
+		// aborted records or skip committed ones.
+		return w.judgeAcrossGap(sb, i, t, res)
+	case h.BaseOffset <= t.reportedAt:
+		// The marker overrules the list. Report that for the transaction's first batch, and not for each.
+		t.reportedAt = h.BaseOffset
+		sb.report(anomaly, i, res)
+	}
+	sb.verdicts[i] = verdict
+	return true
+}
+
+// judgeUnmarked decides batch i of a transaction that has ended as markerGone.
+func (w *MarkerWait) judgeUnmarked(sb *scannedBatches, i int, t *txn, res *Result) (decided bool) {
+	h := &sb.headers[i]
+	// Old cleaners removed markers from healthy topics, and their lists are right. Only an unwritten marker also makes
+	// the list wrong. A hold comes too late for that if a part of the transaction has been returned.
+	if w.limit == nil || (t.evidence == OtherEpoch && !w.limit.decided(h)) {
+		res.Wait.Undecidable = withoutMarker(h, t)
+		return false
+	}
+	if h.BaseOffset <= t.reportedAt {
+		t.reportedAt = h.BaseOffset
+		w.warn(withoutMarker(h, t), res)
+	}
+	sb.verdicts[i] = w.listVerdict(sb, i, res)
+	return true
+}
+
+// judgeAcrossGap decides batch i, whose list contradicts a marker after an offset gap.
+func (w *MarkerWait) judgeAcrossGap(sb *scannedBatches, i int, t *txn, res *Result) (decided bool) {
+	h := &sb.headers[i]
+	if w.limit == nil {
+		res.Wait.Undecidable = contradictedAcrossGap(h, t)
+		return false
+	}
+
+	switch {
+	case t.ending == aborted && w.limit.findNamed(h) != nil: // another list agrees with the marker
+	case !w.limit.reread.contains(h.LastOffset):
+		// A list that races with the cleaner can omit the transaction once. The second read counts for the rest of the
+		// response, or each of its batches would need one.
+		w.limit.reread = gap{h.LastOffset, sb.end()}
+		return false
+	case h.BaseOffset <= t.reportedAt:
+		t.reportedAt = h.BaseOffset
+		w.warn(contradictedAcrossGap(h, t), res)
+	}
+	sb.verdicts[i] = w.listVerdict(sb, i, res)
+	return true
+}
+
+// listVerdict drops batch i if its own list or any other has its transaction.
+func (w *MarkerWait) listVerdict(sb *scannedBatches, i int, res *Result) abortset.Verdict {
+	if sb.verdicts[i] == abortset.Drop {
+		return abortset.Drop
+	}
+	t := w.limit.findNamed(&sb.headers[i])
+	if t == nil {
+		return abortset.Deliver
+	}
+	if !t.reported { // other clients get these records
+		t.reported = true
+		sb.report(abortset.Missing, i, res)
+	}
+	return abortset.Drop
+}
+
+// report adds an anomaly at batch i.
+func (sb *scannedBatches) report(kind abortset.AnomalyKind, i int, res *Result) {
+	h := &sb.headers[i]
+	first := h.BaseOffset
+	if sb.batches[i].baseUnknown {
+		first = res.Next // a stop at the anomaly must pass none of its records
+	}
+	res.Anomalies = append(res.Anomalies, Anomaly{Kind: kind, ProducerID: h.ProducerID, Offset: first, FirstOffset: -1, Batch: -1})
+}
+
+func (w *MarkerWait) warn(u *Undecidable, res *Result) {
+	if res.Wait.Unconfirmed == nil && !w.in.HidesMarkers {
+		res.Wait.Unconfirmed = u
+	}
+}
+
+// gapFollows reports whether a copy of an open transaction's batch is useless, because it must be read again.
+func (w *MarkerWait) gapFollows(h *abortset.Batch) bool {
+	return !w.in.HidesMarkers && w.ledger.gapFollows(h)
+}
+
+// requireSecondRead withholds the first finding that a batch is undecidable. A list that races with the cleaner can
+// omit a transaction once, and a stop would then offer a seek past the batch of a healthy log.
+func (w *MarkerWait) requireSecondRead(res *Result) {
+	if w.doubted != nil && res.Next > w.doubted.LastOffset {
+		// It has been decided after all, so the finding must not count after a seek back.
+		w.doubted = nil
+	}
+
+	found := res.Wait.Undecidable
+	if found == nil || (w.doubted != nil && w.doubted.BaseOffset <= found.LastOffset && found.BaseOffset <= w.doubted.LastOffset) {
+		return
+	}
+	w.doubted = found
+	res.Wait.Undecidable = nil
+	res.Wait.reread = true
+}
