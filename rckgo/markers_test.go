@@ -12,7 +12,7 @@ import (
 	kgo "example.com/readcommitted/rckgo"
 )
 
-func TestRequireMarkersDropsAnUnlistedTransaction(t *testing.T) {
+func TestClientDropsAnUnlistedTransaction(t *testing.T) {
 	cluster := kafkatest.Fake(t, kafkatest.Config{})
 	topic := cluster.Topic(t, kafkatest.TopicConfig{})
 	cluster.ForgeLog(t, topic, nil, batchtest.Data(0, 0).Txn(7), batchtest.Abort(1, 7), batchtest.Data(2, 2))
@@ -26,6 +26,6 @@ func TestRequireMarkersDropsAnUnlistedTransaction(t *testing.T) {
 		require.NoError(t, fetches.Err())
 		return fetches.Records()[0].Offset
 	}
-	require.EqualValues(t, 0, firstOffset(), "the default leaks")
-	require.EqualValues(t, 2, firstOffset(rcconsumer.RequireMarkers()))
+	require.EqualValues(t, 0, firstOffset(rcconsumer.TrustAbortedList()), "the control leaks")
+	require.EqualValues(t, 2, firstOffset())
 }

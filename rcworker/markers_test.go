@@ -12,18 +12,18 @@ import (
 	"example.com/readcommitted/rcworker"
 )
 
-func TestRequireMarkersDropsAnUnlistedTransaction(t *testing.T) {
-	required := []kgo.Opt{rcconsumer.RequireMarkers()}
+func TestWorkerDropsAnUnlistedTransaction(t *testing.T) {
+	trusting := []kgo.Opt{rcconsumer.TrustAbortedList()}
 	for name, test := range map[string]struct {
 		transforms bool
 		opts       []kgo.Opt
 		commit     int64 // before the marker is written
 		want       []int64
 	}{
-		"Handle":                     {opts: required, commit: 1, want: []int64{0, 2}},
-		"Transform":                  {transforms: true, opts: required, commit: 1, want: []int64{0, 2}},
-		"Handle leaks without it":    {commit: 3, want: upTo(3)},
-		"Transform leaks without it": {transforms: true, commit: 3, want: upTo(3)},
+		"Handle":                                {commit: 1, want: []int64{0, 2}},
+		"Transform":                             {transforms: true, commit: 1, want: []int64{0, 2}},
+		"Handle leaks with TrustAbortedList":    {opts: trusting, commit: 3, want: upTo(3)},
+		"Transform leaks with TrustAbortedList": {transforms: true, opts: trusting, commit: 3, want: upTo(3)},
 	} {
 		t.Run(name, func(t *testing.T) {
 			withOutput(t, 1, func(t *testing.T, f *fixture) {
