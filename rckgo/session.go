@@ -22,7 +22,7 @@ type GroupTransactSession = kgo.GroupTransactSession
 //
 // Deprecated: Use [NewTransactSession]. This function still returns kgo's session,
 // which can return aborted records: a Kafka replica can omit an aborted transaction
-// from its responses, and kgo trusts them. See [rcconsumer.ReplicaFetchBytes].
+// from its responses, and kgo trusts them. See docs/kafka-faults.md.
 func NewGroupTransactSession(opts ...kgo.Opt) (*GroupTransactSession, error) {
 	if err := rcconsumer.CheckKgoOptions(opts...); err != nil {
 		return nil, fmt.Errorf("GroupTransactSession uses a kgo client; call NewTransactSession, or use callbacks from package kgo and remove rcconsumer options: %w", err)

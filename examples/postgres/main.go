@@ -26,7 +26,6 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"example.com/readcommitted/rcconsumer"
 	"example.com/readcommitted/rcpostgres"
 	"example.com/readcommitted/rcprom"
 )
@@ -53,9 +52,8 @@ func main() {
 }
 
 func serve(ctx context.Context, broker string, db *pgxpool.Config, listener net.Listener) error {
-	// RequireMarkers needs a broker that keeps markers, as Apache Kafka does: see docs/brokers.md#markers.
 	sink, err := rcpostgres.New(db, rcpostgres.Config[pgx.Tx]{Apply: applyPayments, Reject: rejectPayment},
-		kgo.SeedBrokers(broker), kgo.ConsumerGroup("balances"), kgo.ConsumeTopics("orders"), rcconsumer.RequireMarkers())
+		kgo.SeedBrokers(broker), kgo.ConsumerGroup("balances"), kgo.ConsumeTopics("orders"))
 	if err != nil {
 		return err
 	}

@@ -25,7 +25,6 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"example.com/readcommitted/rcconsumer"
 	"example.com/readcommitted/rcprom"
 	"example.com/readcommitted/rcworker"
 )
@@ -65,8 +64,6 @@ func settings(broker string, b biller) (rcworker.Config, []kgo.Opt) {
 	cfg.Retries = math.MaxInt
 	cfg.DeadLetterTopic = "orders.dead"
 	cfg.IsolateKeys = true
-	// RequireMarkers needs a broker that keeps markers, as Apache Kafka does: see docs/brokers.md#markers.
-	opts = append(opts, rcconsumer.RequireMarkers())
 	return cfg, opts
 }
 
