@@ -178,7 +178,7 @@ func (h *chaosHooks) OnOffsetReset(_ string, partition int32, from, to int64) {
 }
 
 // groupReader is a consumer group with changing membership. Its members use
-// different commit styles, and about half of them RequireMarkers.
+// different commit styles, and about a quarter of them RequireMarkers.
 type groupReader struct {
 	logTail
 	x     *chaos
@@ -233,7 +233,7 @@ func (g *groupReader) join() {
 		g: g, name: fmt.Sprintf("%s, member %d", g.group, g.joined), style: commitStyle(g.joined) % commitStyles,
 		current: map[int32]*assignmentRun{},
 	}
-	requireMarkers := g.r.IntN(2) == 0
+	requireMarkers := g.r.IntN(4) == 0
 	g.mu.Unlock()
 	opts := []kgo.Opt{
 		kgo.SeedBrokers(g.x.cluster.Addrs()...), kgo.MetadataMinAge(50 * time.Millisecond), kgo.ConsumeTopics(g.x.topic),

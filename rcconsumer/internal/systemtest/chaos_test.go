@@ -101,7 +101,7 @@ func keepLogsIfFailed(t *testing.T, cluster *kafkatest.Cluster) {
 	if !t.Failed() {
 		return
 	}
-	// Such a failure is Kafka's: the log has a torn or hanging transaction, and RequireMarkers rightly stops at it.
+	// Such a failure is Kafka's: the log has a torn or hanging transaction, and the consumer rightly stops at it.
 	if lines := cluster.SkippedMarkers(); len(lines) > 0 {
 		t.Logf("Kafka has lost a marker, unless its topic was deleted (KAFKA-20734). That explains any failure at that transaction:\n%s", strings.Join(lines, "\n"))
 	} else {
@@ -165,7 +165,7 @@ func (x *chaos) startReaders() []chaosReader {
 		x.startDirect("direct", 0),
 		x.startDirect("small buffer", 50, kgo.FetchMaxPartitionBytes(5_000), rcconsumer.BufferBytes(50_000)),
 		x.startDirect("ReuseRecords", 0, rcconsumer.ReuseRecords()),
-		x.startDirect("RequireMarkers", 0, rcconsumer.RequireMarkers()),
+		x.startDirect("small responses", 0, kgo.FetchMaxPartitionBytes(5_000)),
 		x.startDirect("RequireMarkers, small buffer", 50, rcconsumer.RequireMarkers(), kgo.FetchMaxPartitionBytes(5_000), rcconsumer.BufferBytes(50_000)),
 		uncommitted,
 		x.replay,
@@ -242,8 +242,9 @@ func (x *chaos) finish() {
 	x.load.Stop(x.t)
 	ends := x.cluster.WaitEndOffsets(x.t, x.topic, chaosPartitions)
 	x.catchUp("the end of the load")
-	fresh := x.startDirect("started after the load", 0)
-	x.readers = append(x.readers, fresh, x.startDirect("RequireMarkers, started after the load", 0, rcconsumer.RequireMarkers()))
+	x.readers = append(x.readers,
+		x.startDirect("started after the load", 0),
+		x.startDirect("RequireMarkers, started after the load", 0, rcconsumer.RequireMarkers()))
 	x.catchUp("a new reader's start")
 	for _, g := range x.groups() {
 		x.waitForCommits(g.group, ends)

@@ -21,11 +21,11 @@ import (
 	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
 
-var raceReads = flag.Int("race-reads", 3000, "reads with RequireMarkers in TestRealRequireMarkersWhenFetchRacesWithCleaner")
+var raceReads = flag.Int("race-reads", 3000, "reads with the default in TestRealFetchRacesWithCleaner")
 
 // A Fetch that races with the cleaner can jump over records, or get a wrong list of aborted transactions.
 // Readers seek back again and again into the part of the log that is being cleaned. kgo shows that the race occurs.
-func TestRealRequireMarkersWhenFetchRacesWithCleaner(t *testing.T) {
+func TestRealFetchRacesWithCleaner(t *testing.T) {
 	c := kafkatest.RacingCleaner(t, 1)
 	// A jump starts in the removed tail of a segment, and the cleaner keeps the last batch of each pass. So a plain
 	// log needs padding: a pass then leaves several segments, which the next one merges.
@@ -37,14 +37,14 @@ func TestRealRequireMarkersWhenFetchRacesWithCleaner(t *testing.T) {
 	for _, shape := range shapes {
 		t.Run(shape.name, func(t *testing.T) {
 			random := rand.New(rand.NewPCG(testseed.Add(t, 1), 0))
-			var ours, control raceCounts
-			defer func() { t.Logf("RequireMarkers: %v; kgo: %v", &ours, &control) }()
+			var ours, unlimited, control raceCounts
+			defer func() { t.Logf("default: %v; RequireMarkers: %v; kgo: %v", &ours, &unlimited, &control) }()
 			// A short log is cleaned more often, so each round has a new topic.
 			for ours.reads.Load()*int64(len(shapes)) < int64(*raceReads) || control.wrong() == 0 {
-				runRaceRound(t, newRaceLoad(t, c, shape, random), &ours, &control)
+				runRaceRound(t, newRaceLoad(t, c, shape, random), &ours, &unlimited, &control)
 				require.False(t, control.wrong() == 0 && control.reads.Load() > 50_000, "kgo is always right, so this broker has no race")
 			}
-			require.Zero(t, ours.wrong(), "wrong reads")
+			require.Zero(t, ours.wrong()+unlimited.wrong(), "wrong reads")
 		})
 	}
 }
@@ -65,7 +65,7 @@ func (s raceShape) limits() [][]kgo.Opt {
 	return limits
 }
 
-func runRaceRound(t *testing.T, load *raceLoad, ours, control *raceCounts) {
+func runRaceRound(t *testing.T, load *raceLoad, ours, unlimited, control *raceCounts) {
 	const steps = 1000
 	ctx, cancel := context.WithTimeout(t.Context(), 5*kafkatest.Timeout)
 	var wg sync.WaitGroup
@@ -81,9 +81,14 @@ func runRaceRound(t *testing.T, load *raceLoad, ours, control *raceCounts) {
 	}
 	l := load.l
 	opts := []kgo.Opt{consumeFrom(l.topic, 0, rctest.Exactly(0)), kgo.FetchMaxWait(10 * time.Millisecond)}
+	var warnings missingMarkers
 	for i, limits := range load.shape.limits() {
-		client := rctest.NewConsumer(t, l.c, slices.Concat(opts, limits, []kgo.Opt{rcconsumer.RequireMarkers()})...)
+		client := rctest.NewConsumer(t, l.c, slices.Concat(opts, limits, []kgo.Opt{kgo.WithLogger(&warnings)})...)
 		start(raceReader{client, ours, func(fault string) { t.Errorf("reader %d: %s", i, fault) }})
+	}
+	for i, limits := range [][]kgo.Opt{nil, cleanerLimits[1]} {
+		client := rctest.NewConsumer(t, l.c, slices.Concat(opts, limits, []kgo.Opt{rcconsumer.RequireMarkers()})...)
+		start(raceReader{client, unlimited, func(fault string) { t.Errorf("reader %d with RequireMarkers: %s", i, fault) }})
 	}
 	for range 2 {
 		client := l.c.Client(t, append(opts, kgo.FetchIsolationLevel(kgo.ReadCommitted()))...)
@@ -94,6 +99,7 @@ func runRaceRound(t *testing.T, load *raceLoad, ours, control *raceCounts) {
 	load.over.Store(true)
 	wg.Wait()
 	require.NoError(t, ctx.Err(), "a reader has stalled")
+	require.Zero(t, warnings.Load(), "warnings of a missing marker in a healthy log")
 }
 
 // raceLoad writes a compacted log. A quarter of its records have keys of their own, which the cleaner never removes once committed.

@@ -26,7 +26,7 @@ import (
 // The cleaner leaves the same signs as a lost marker does: offset gaps, emptied markers and skipped epochs.
 // Some readers are held up within transactions, until it has removed their waiting batches and those batches'
 // markers. Others read the log again and again, while it is written and cleaned.
-func TestRealRequireMarkersDuringCompaction(t *testing.T) {
+func TestRealMarkerWaitsDuringCompaction(t *testing.T) {
 	t.Parallel()
 	l := newExpectedLog(t, kafkatest.Real(t, kafkatest.Config{}), kafkatest.TopicConfig{Config: map[string]string{
 		"segment.ms": "100", "delete.retention.ms": "100", "min.cleanable.dirty.ratio": "0",
@@ -36,13 +36,17 @@ func TestRealRequireMarkersDuringCompaction(t *testing.T) {
 	load.finish(t)
 	original := l.layout(t)
 
-	readers := newCleanerReaders(t, l)
+	readers, unlimited := newCleanerReaders(t, l), newCleanerReaders(t, l, rcconsumer.RequireMarkers())
 	for i := range 36 {
 		readers.startHeld(t, cleanerLimits[i%len(cleanerLimits)], int32(2+i/3), i%2 == 0)
 	}
 	for _, limits := range append([][]kgo.Opt{nil}, cleanerLimits...) {
 		readers.startRepeating(t, limits)
 	}
+	for i := range 6 {
+		unlimited.startHeld(t, cleanerLimits[i%len(cleanerLimits)], int32(3+2*i), i%2 == 0)
+	}
+	unlimited.startRepeating(t, cleanerLimits[0])
 	altered, err := l.c.Admin().AlterTopicConfigs(t.Context(), []kadm.AlterConfig{{Name: "cleanup.policy", Value: new("compact")}}, l.topic)
 	require.NoError(t, err)
 	require.NoError(t, altered[0].Err)
@@ -55,6 +59,7 @@ func TestRealRequireMarkersDuringCompaction(t *testing.T) {
 	})
 	t.Logf("of %d held readers: %+v", len(readers.held), removed)
 	readers.release()
+	unlimited.release()
 	load.write(t, kafkatest.ByTier(300, 300, 3000))
 	kafkatest.Wait(t, "offset gaps, emptied markers, and fenced and timed-out producers", func(context.Context) (string, bool) {
 		load.write(t, 20)
@@ -64,6 +69,7 @@ func TestRealRequireMarkersDuringCompaction(t *testing.T) {
 	})
 	load.finish(t)
 	readers.verify(t)
+	unlimited.verify(t)
 	gaps, emptied := l.layout(t).compactionSigns()
 	t.Logf("transactions %v; the log has %d gaps and %d emptied markers", load.ended, gaps, emptied)
 }
@@ -183,9 +189,11 @@ func (load *cleanerLoad) finish(t *testing.T) {
 	load.l.waitStableAfterFaults(t, 0)
 }
 
-// cleanerReaders runs consumers with RequireMarkers in the background.
+// cleanerReaders runs consumers in the background.
 type cleanerReaders struct {
 	l        *expectedLog
+	opts     []kgo.Opt
+	warnings missingMarkers
 	held     []heldReader // in the network
 	paused   []*rcconsumer.Consumer
 	released chan struct{}
@@ -210,15 +218,15 @@ type completedRead struct {
 	err       error
 }
 
-func newCleanerReaders(t *testing.T, l *expectedLog) *cleanerReaders {
-	rs := &cleanerReaders{l: l, released: make(chan struct{})}
+func newCleanerReaders(t *testing.T, l *expectedLog, opts ...kgo.Opt) *cleanerReaders {
+	rs := &cleanerReaders{l: l, opts: opts, released: make(chan struct{})}
 	t.Cleanup(rs.wg.Wait)
 	return rs
 }
 
 func (rs *cleanerReaders) newConsumer(t *testing.T, limits []kgo.Opt, opts ...kgo.Opt) *rcconsumer.Consumer {
-	return rctest.NewConsumer(t, rs.l.c, slices.Concat(limits, opts, []kgo.Opt{
-		rcconsumer.RequireMarkers(), consumeFrom(rs.l.topic, 0, rctest.Exactly(0)), kgo.FetchMaxWait(100 * time.Millisecond),
+	return rctest.NewConsumer(t, rs.l.c, slices.Concat(rs.opts, limits, opts, []kgo.Opt{
+		kgo.WithLogger(&rs.warnings), consumeFrom(rs.l.topic, 0, rctest.Exactly(0)), kgo.FetchMaxWait(100 * time.Millisecond),
 	})...)
 }
 
@@ -349,6 +357,7 @@ func (rs *cleanerReaders) verify(t *testing.T) {
 		require.Zero(t, read.anomalies)
 		returned += len(read.records)
 	}
+	require.Zero(t, rs.warnings.Load(), "warnings of a missing marker in a healthy log")
 	t.Logf("%d reads returned %d records; %d of %d committed records survive", len(rs.reads), returned, len(survivors), len(committed))
 }
 

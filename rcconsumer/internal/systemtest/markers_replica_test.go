@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -28,29 +29,49 @@ var markerLimits = []struct {
 	{"no buffer", rcconsumer.BufferBytes(1)},
 }
 
-// requireExactWithMarkers reads partition 0 from each start with each limit, and requires exactly the committed
-// records with RequireMarkers. It returns the number of aborted records in the same reads without the option.
-func (l *expectedLog) requireExactWithMarkers(t *testing.T, end int64, starts ...int64) (leaks int) {
+// requireExact reads partition 0 from each start with each limit, and requires exactly the committed records. So it does
+// from the first start with RequireMarkers. It returns the number of aborted records in kgo's reads.
+func (l *expectedLog) requireExact(t *testing.T, end int64, starts ...int64) (kgoLeaks int) {
 	t.Helper()
-	for _, start := range starts {
-		read := func(opts ...kgo.Opt) []rctest.LogRecord {
+	for i, start := range starts {
+		want := l.visible(0, false, start, end)
+		check := func(name string, opts ...kgo.Opt) {
 			c := rctest.NewConsumer(t, l.c, append(opts, consumeFrom(l.topic, 0, rctest.Exactly(start)))...)
 			defer c.Close()
-			return rctest.NewCollector(c).PollTo(t, l.topic, 0, end)
+			got := rctest.NewCollector(c).PollTo(t, l.topic, 0, end)
+			require.True(t, slices.Equal(want, got), "%s from %d: %d records, of which %d are aborted; want %d", name, start, len(got), countAborted(got), len(want))
 		}
-		want := l.visible(0, false, start, end)
 		for _, limit := range markerLimits {
-			require.Equal(t, want, read(limit.opt, rcconsumer.RequireMarkers()), "%s from %d", limit.name, start)
-			aborted := len(slices.DeleteFunc(read(limit.opt), isCommitted))
-			t.Logf("%s from %d: %d committed records; without the option, %d aborted ones too", limit.name, start, len(want), aborted)
-			leaks += aborted
+			check(limit.name, limit.opt)
+			if i == 0 {
+				check("RequireMarkers, "+limit.name, limit.opt, rcconsumer.RequireMarkers())
+			}
 		}
+		leaks := l.kgoLeaks(t, 0, start, end)
+		t.Logf("from %d: %d committed records; kgo returned %d aborted ones too", start, len(want), leaks)
+		kgoLeaks += leaks
 	}
-	return leaks
+	return kgoLeaks
 }
 
-// docs/kafka-faults.md describes these faults. Each makes the default return aborted records.
-func TestRealRequireMarkersOnFaultyReplicas(t *testing.T) {
+// kgoLeaks counts the aborted records that kgo returns until it has the last committed record below end.
+func (l *expectedLog) kgoLeaks(t *testing.T, partition int32, start, end int64) int {
+	t.Helper()
+	committed := l.visible(partition, false, start, end)
+	return countAborted(l.kgoRead(t, partition, start, committed[len(committed)-1].Offset, kgo.ReadCommitted()))
+}
+
+func countAborted(records []rctest.LogRecord) (n int) {
+	for _, r := range records {
+		if !isCommitted(r) {
+			n++
+		}
+	}
+	return n
+}
+
+// docs/kafka-faults.md describes these faults. Each makes kgo return aborted records.
+func TestRealFaultyReplicas(t *testing.T) {
 	c := kafkatest.Real(t, kafkatest.Config{Nodes: 3, Control: true, Private: true, TieredStorage: true})
 	t.Run("StartFromTieredStorage", func(t *testing.T) { testStartFromTieredStorage(t, c) })
 	t.Run("TruncatedCatchUp", func(t *testing.T) { testTruncatedCatchUp(t, c) })
@@ -89,7 +110,7 @@ func testStartFromTieredStorage(t *testing.T, c *kafkatest.Cluster) {
 	firstMarker := l.writeOverlapping(t, abort, abort, commit, abort, abort)
 	c.WaitTiered(t, l.topic, 0, firstMarker-segmentRecords)
 	l.moveToAnotherBroker(t, 0)
-	require.NotZero(t, l.requireExactWithMarkers(t, l.end(0), 0, l.end(0)/2), faultIsAbsent)
+	require.NotZero(t, l.requireExact(t, l.end(0), 0, l.end(0)/2), faultIsAbsent)
 }
 
 // As in the checker's N-06, a replica copies this log in one append, and then truncates it:
@@ -123,7 +144,18 @@ func testTruncatedCatchUp(t *testing.T, c *kafkatest.Cluster) {
 
 	l.writeOverlapping(t, abort, commit, abort)
 	l.moveTo(t, 0, faulty.ID())
-	require.NotZero(t, l.requireExactWithMarkers(t, l.end(0), 0, l.end(0)/2), faultIsAbsent)
+	require.NotZero(t, l.requireExact(t, l.end(0), 0, l.end(0)/2), faultIsAbsent)
+}
+
+// missingMarkers is a kgo.Logger that counts the warnings that the list has decided a transaction without a marker.
+type missingMarkers struct{ atomic.Int64 }
+
+func (*missingMarkers) Level() kgo.LogLevel { return kgo.LogLevelWarn }
+
+func (n *missingMarkers) Log(_ kgo.LogLevel, message string, _ ...any) {
+	if strings.Contains(message, "marker is missing") {
+		n.Add(1)
+	}
 }
 
 func testLostMarkers(t *testing.T, c *kafkatest.Cluster) {
@@ -135,14 +167,14 @@ func testLostMarkers(t *testing.T, c *kafkatest.Cluster) {
 		name    string
 		lost    kafkatest.LostMarker
 		healthy []string
-		faulty  []string // without the option, and with it unless it stops
-		stops   bool
+		faulty  []string // by default, and with RequireMarkers unless it stops
+		stops   bool     // the log shows the loss, so the default warns
 	}{
 		{
 			name: "abort, version 2", lost: kafkatest.LostMarker{TransactionVersion: 2},
 			healthy: []string{"committed"}, faulty: []string{"ABORTED", "committed"}, stops: true,
 		},
-		{ // a limit of the option: with one epoch, the log looks like one compacted transaction
+		{ // no consumer can tell: with one epoch, the log looks like one compacted transaction
 			name: "abort, version 1", lost: kafkatest.LostMarker{TransactionVersion: 1},
 			healthy: []string{"committed"}, faulty: []string{"ABORTED", "committed"},
 		},
@@ -164,23 +196,29 @@ func testLostMarkers(t *testing.T, c *kafkatest.Cluster) {
 		t.Run(test.name, func(t *testing.T) {
 			l := expectedLogOf(c, test.lost.Topic)
 			l.waitStableAfterFaults(t, 0)
-			requireValues := func(want []string, opts ...kgo.Opt) {
+			requireValues := func(want []string, warns bool) {
 				for _, limit := range markerLimits {
-					got, err := l.readToLSO(t, append(opts, limit.opt)...)
+					var warnings missingMarkers
+					got, err := l.readToLSO(t, limit.opt, kgo.WithLogger(&warnings))
 					require.NoError(t, err, limit.name)
 					require.Equal(t, want, got, limit.name)
+					require.Equal(t, warns, warnings.Load() > 0, "%s: a warning of a missing marker", limit.name)
+					if !warns {
+						got, err = l.readToLSO(t, limit.opt, rcconsumer.RequireMarkers())
+						require.NoError(t, err, "RequireMarkers, %s", limit.name)
+						require.Equal(t, want, got, "RequireMarkers, %s", limit.name)
+					}
 				}
 			}
-			requireValues(test.healthy, rcconsumer.RequireMarkers()) // broker 1 or 2 leads
+			requireValues(test.healthy, false) // broker 1 or 2 leads
 			l.moveTo(t, 0, otherReplica([]int32{1, 2}, c.WaitLeader(t, l.topic, 0, kafkatest.AnyLeader)), 3)
-			requireValues(test.healthy, rcconsumer.RequireMarkers())
+			requireValues(test.healthy, false)
 
 			l.moveTo(t, 0, 3)
 			layout := l.layout(t)
 			t.Log("the faulty replica:", layout)
-			requireValues(test.faulty)
+			requireValues(test.faulty, test.stops)
 			if !test.stops {
-				requireValues(test.faulty, rcconsumer.RequireMarkers())
 				return
 			}
 			for _, limit := range markerLimits {

@@ -38,7 +38,7 @@ func TestRealReassignedPartitionLeaksNothing(t *testing.T) {
 	kgoLeaks := 0
 	for start := int64(0); start < 30; start += 5 {
 		want := l.visible(0, false, start, end)
-		kgoLeaks += len(l.kgoRead(t, 0, start, want[len(want)-1].Offset, kgo.ReadCommitted())) - len(want)
+		kgoLeaks += l.kgoLeaks(t, 0, start, end)
 		for name, opt := range map[string]kgo.Opt{
 			"defaults": kgo.WithHooks(), "single batches": kgo.FetchMaxPartitionBytes(1), "small buffer": rcconsumer.BufferBytes(200_000),
 			"RequireMarkers": rcconsumer.RequireMarkers(),
@@ -75,30 +75,37 @@ func (l *expectedLog) moveTo(t *testing.T, partition int32, replicas ...int32) {
 
 // The new replica omits the second transaction of a, and no read_committed response can have its marker:
 //
-//	a    x A ? ? ? ?   A or C
-//	b                .
-//	                 ^ LSO
-func TestRealRequireMarkersReadsBeyondLSO(t *testing.T) {
+//	plain  = =             =
+//	a          x A ? ? ? ?     A or C
+//	b                        .
+//	                         ^ LSO
+func TestRealMarkerBeyondLSO(t *testing.T) {
 	t.Parallel()
 	c := kafkatest.Real(t, kafkatest.Config{Nodes: 2})
 	for _, outcome := range []txnOutcome{abort, commit} {
 		t.Run(string(outcome), func(t *testing.T) {
 			l := newExpectedLog(t, c, kafkatest.TopicConfig{})
 			a, b := l.writer(t, "a", kafkatest.ProducerConfig{}), l.writer(t, "b", kafkatest.ProducerConfig{Timeout: 5 * kafkatest.Timeout})
+			plain := l.nonTxnWriter(t, "plain")
 			a.paddingKey = bytes.Repeat([]byte{'k'}, 20_000)
+			plain.paddingKey = a.paddingKey
+			for range 27 { // the replica's first append, so that a response of 1 MiB can end within its second
+				plain.batch(t, 0, 2)
+			}
 			a.writeTxn(t, 0, commit, 2)
 			a.writeTxn(t, 0, abort, 2)
 			a.begin(outcome)
-			for range 4 {
+			for range 20 {
 				a.batch(t, 0, 2)
 			}
+			plain.batch(t, 0, 1) // ends kgo's read
 			lso := l.end(0)
 			b.begin(commit).batch(t, 0, 1)
 			a.end(t)
 			c.WaitLSO(t, l.topic, 0, lso)
 			l.moveToAnotherBroker(t, 0)
 
-			leaks := l.requireExactWithMarkers(t, lso, 0)
+			leaks := l.requireExact(t, lso, 20, 0)
 			if outcome == abort && c.Local() != nil {
 				require.NotZero(t, leaks, faultIsAbsent)
 			}
@@ -108,7 +115,38 @@ func TestRealRequireMarkersReadsBeyondLSO(t *testing.T) {
 	}
 }
 
-// The followers of these brokers append up to 10 MiB at once.
+// The new replica omits the second transaction of a from the responses that end within its first 800 records.
+// Its marker is beyond the limit of a wait, so a later list must decide those records too.
+func TestRealOmittedTransactionOutlastsTheWait(t *testing.T) {
+	kafkatest.SkipIfSampling(t, "reads 46 MB many times")
+	t.Parallel()
+	l := newExpectedLog(t, kafkatest.Real(t, kafkatest.Config{Nodes: 2}), kafkatest.TopicConfig{})
+	plain, a, b := l.nonTxnWriter(t, "plain"), l.writer(t, "a", kafkatest.ProducerConfig{Timeout: 5 * kafkatest.Timeout}), l.writer(t, "b", kafkatest.ProducerConfig{})
+	for _, w := range []*writer{plain, a, b} {
+		w.paddingKey = bytes.Repeat([]byte{'k'}, 1000)
+	}
+	write := func(w *writer, records, perBatch int) {
+		for range records / perBatch {
+			w.batch(t, 0, perBatch)
+		}
+	}
+	write(plain, 1060, 20)
+	a.writeTxn(t, 0, abort, 1)
+	l.waitStable(t, 0)
+	write(a.begin(abort), 800, 20)
+	b.writeTxn(t, 0, commit, 1)
+	l.c.WaitHW(t, l.topic, 0, l.end(0))
+	write(a, 45_000, 100)
+	a.end(t)
+	end := l.waitStable(t, 0)
+	l.moveToAnotherBroker(t, 0)
+
+	if leaks := l.requireExact(t, end, 0, 300, 500); l.c.Local() != nil {
+		require.NotZero(t, leaks, faultIsAbsent)
+	}
+}
+
+// The followers of these brokers append up to 10 MiB at once. The consumer need not be told.
 func TestRealRaisedReplicaFetchBytes(t *testing.T) {
 	t.Parallel()
 	const partitions, raised = 3, 10 << 20
@@ -146,24 +184,32 @@ func TestRealRaisedReplicaFetchBytes(t *testing.T) {
 				w.paddingKey = bytes.Repeat([]byte{'k'}, 20_000)
 				writers = append(writers, w)
 			}
+			plain := l.nonTxnWriter(t, "plain")
 			for p := range int32(partitions) {
 				write(t, writers, p, r)
 				l.waitStable(t, p)
+				plain.batch(t, p, 1) // ends kgo's reads
 				l.moveToAnotherBroker(t, p)
 			}
-			leaks := 0
-			for i := range 12 {
-				limit := []kgo.Opt{kgo.WithHooks(), kgo.FetchMaxPartitionBytes(64 << 10), rcconsumer.BufferBytes(4 << 20)}[i%3]
+			limits := []kgo.Opt{kgo.WithHooks(), kgo.FetchMaxPartitionBytes(64 << 10), rcconsumer.BufferBytes(4 << 20), rcconsumer.BufferBytes(200_000)}
+			kgoLeaks := 0
+			for i := range 3 * len(limits) {
+				limit, round := limits[i%len(limits)], i/len(limits)
 				starts := make(map[int32]int64)
 				for p := range int32(partitions) {
-					starts[p] = r.Int64N(l.end(p)/2) * int64(min(1, i/3))
+					starts[p] = r.Int64N(l.end(p)/2) * int64(min(1, round))
+					kgoLeaks += l.kgoLeaks(t, p, starts[p], l.end(p))
 				}
-				require.Zero(t, l.countLeaks(t, starts, limit, rcconsumer.ReplicaFetchBytes(raised)), "read %d from %v", i, starts)
-				require.Zero(t, l.countLeaks(t, starts, limit, rcconsumer.RequireMarkers()), "read %d from %v with RequireMarkers", i, starts)
-				leaks += l.countLeaks(t, starts, limit)
+				require.Zero(t, l.countLeaks(t, starts, limit), "read %d from %v", i, starts)
+				switch round {
+				case 1:
+					require.Zero(t, l.countLeaks(t, starts, limit, rcconsumer.ReplicaFetchBytes(raised)), "read %d from %v with ReplicaFetchBytes", i, starts)
+				case 2:
+					require.Zero(t, l.countLeaks(t, starts, limit, rcconsumer.RequireMarkers()), "read %d from %v with RequireMarkers", i, starts)
+				}
 			}
-			t.Logf("without either option, the reads returned %d aborted records", leaks)
-			require.NotZero(t, leaks, faultIsAbsent)
+			t.Logf("kgo returned %d aborted records", kgoLeaks)
+			require.NotZero(t, kgoLeaks, faultIsAbsent)
 		})
 	}
 }

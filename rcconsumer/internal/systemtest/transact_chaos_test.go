@@ -122,7 +122,7 @@ func (p *pipeline) startMember(i int) {
 	p.copiers[i] = p.startCopier(copierConfig{
 		Brokers: p.cluster.Addrs(), In: p.topic, Out: p.out, Group: p.group, Protocol: p.protocol,
 		ID: fmt.Sprintf("%s-%d", p.group, i), Static: i == staticCopier, Replay: p.atLeastKafka4(), Process: len(p.started), Seed: p.seed,
-		RequireMarkers: (p.seed+uint64(len(p.started)))%2 == 0,
+		RequireMarkers: (p.seed+uint64(len(p.started)))%4 == 0,
 	})
 	p.started = append(p.started, p.copiers[i])
 }
