@@ -70,7 +70,9 @@ func clientOptions(c *kafka.ReaderConfig) []kgo.Opt {
 		partitionBytes   = 1 << 20
 		prefetchBytes    = 1536 << 10
 		maxPrefetchBytes = 6 << 20
-		bufferBytes      = 32 << 20
+		// bufferBytes leaves room for a whole wait for a marker. With less, the batches of a large
+		// transaction would be downloaded twice, and retention could delete them in between.
+		bufferBytes = 64 << 20
 		// endOffsetAge is kafka-go's default of MaxWait. The long polls of an idle reader then keep
 		// its end offsets fresh, with no ListOffsets requests.
 		endOffsetAge = 10 * time.Second

@@ -12,6 +12,7 @@ import (
 
 	"example.com/readcommitted/internal/testkit/batchtest"
 	"example.com/readcommitted/internal/testkit/kafkatest"
+	"example.com/readcommitted/rcconsumer"
 	"example.com/readcommitted/rckafkago"
 )
 
@@ -24,8 +25,9 @@ func TestProvenSkipIsLoggedOnceWithoutALogger(t *testing.T) {
 		cluster := kafkatest.Fake(t, kafkatest.Config{Fake: []kfake.Opt{kfake.SeedTopics(1, "orders")}})
 		cluster.ForgeLog(t, "orders", batchtest.Aborted(8, 0),
 			batchtest.Data(0, 0).Txn(8), batchtest.Commit(1, 8), batchtest.Data(2, 2).Txn(8), batchtest.Commit(3, 8), batchtest.Data(4, 4))
-		r := rckafkago.NewReader(kafka.ReaderConfig{Brokers: cluster.Addrs(), Topic: "orders", ErrorLogger: logger})
-		_, err := r.ReadMessage(t.Context())
+		r, err := rckafkago.NewReaderWithOptions(kafka.ReaderConfig{Brokers: cluster.Addrs(), Topic: "orders", ErrorLogger: logger}, rcconsumer.TrustAbortedList())
+		require.NoError(t, err)
+		_, err = r.ReadMessage(t.Context())
 		require.NoError(t, errors.Join(err, r.Close()))
 		require.EqualValues(t, 2, r.Consumer().Metrics().Anomalies["contradicted"])
 		require.Equal(t, lines, strings.Count(output.String(), "has dropped committed records"))

@@ -12,11 +12,28 @@ import (
 	"example.com/readcommitted/rcconsumer"
 )
 
+func TestReaderFollowsMarkersInLaterResponses(t *testing.T) {
+	withFixture(t, func(t *testing.T, f *fixture) {
+		f.ForgeLog(t, f.topic, batchtest.Aborted(8, 1),
+			batchtest.Data(0, 0).Txn(7), batchtest.Data(1, 1).Txn(8), batchtest.Abort(2, 7), batchtest.Commit(3, 8), batchtest.Data(4, 4))
+		f.fetch(f.reader(kafka.ReaderConfig{}), 1, 4)
+		f.fetch(f.reader(kafka.ReaderConfig{}, rcconsumer.TrustAbortedList()), 0, 4)
+	})
+}
+
+func TestReaderWaitsFiveSecondsForAMissingMarker(t *testing.T) {
+	withFixture(t, func(t *testing.T, f *fixture) {
+		f.ForgeLog(t, f.topic, nil, batchtest.Data(0, 0).Txn(7), batchtest.Data(1, 1))
+		began := time.Now()
+		_, err := f.reader(kafka.ReaderConfig{}).FetchMessage(f.within(time.Minute))
+		require.NoError(t, err)
+		require.InDelta(t, 5.25, time.Since(began).Seconds(), 0.25)
+	})
+}
+
 func TestRequireMarkersKeepsTheLagWhileABatchWaits(t *testing.T) {
 	withFixture(t, func(t *testing.T, f *fixture) {
 		appendToLog := f.ForgeLog(t, f.topic, nil, batchtest.Data(0, 0), batchtest.Data(1, 1).Txn(7), batchtest.Data(2, 2))
-		f.fetch(f.reader(kafka.ReaderConfig{}), 0, 1, 2) // the default leaks
-
 		r := f.reader(kafka.ReaderConfig{}, rcconsumer.RequireMarkers())
 		member := f.reader(kafka.ReaderConfig{GroupID: f.group}, rcconsumer.RequireMarkers())
 		f.fetch(r, 0)
