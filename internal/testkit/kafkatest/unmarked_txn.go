@@ -1,0 +1,140 @@
+package kafkatest
+
+import (
+	"context"
+	"fmt"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"example.com/readcommitted/internal/localkafka"
+	"example.com/readcommitted/internal/stated"
+)
+
+// UnmarkedPartitions is the number of partitions in the topic of an [UnmarkedTxn].
+const UnmarkedPartitions = 3
+
+// UnmarkedTxn is a transaction that gets no marker in partition 0 of its topic, if [Cluster.SkipsMarkers].
+// It also writes to partition 1. Each partition has plain records before and after it, and all values differ.
+// By default it aborts, and so does its producer's next transaction.
+type UnmarkedTxn struct {
+	Commits, NextCommits bool
+	// Quiet leaves out the next transaction, so the first one hangs.
+	Quiet bool
+	// Interleaved gives it three batches in partition 0, with another producer's commit and abort between them.
+	Interleaved bool
+
+	// [Cluster.LeaveUnmarked] sets the rest.
+
+	Topic, TransactionalID string
+	// Outcome is the true entry for partition 0.
+	Outcome stated.Outcome
+	// Committed has each partition's plain and committed records, in offset order.
+	Committed [UnmarkedPartitions][]Written
+
+	producer *Producer
+}
+
+// Written is a record and its place. Its key is its value.
+type Written struct {
+	Partition int32
+	Offset    int64
+	Value     string
+}
+
+// All returns the records of Committed in one list.
+func (u *UnmarkedTxn) All() (all []Written) {
+	for _, records := range u.Committed {
+		all = append(all, records...)
+	}
+	return all
+}
+
+// Held returns what a consumer gets that holds partition 0 at the transaction.
+func (u *UnmarkedTxn) Held() (held []Written) {
+	for _, r := range u.All() {
+		if r.Partition != 0 || r.Offset < u.Outcome.First {
+			held = append(held, r)
+		}
+	}
+	return held
+}
+
+// LeaveUnmarked creates a topic for each transaction, and stops the only replica of its partition 0 while the
+// transactions end. The cluster needs three brokers and [Config.Control]. All transactions share one restart.
+func (c *Cluster) LeaveUnmarked(t testing.TB, replica *localkafka.Node, txns ...*UnmarkedTxn) {
+	t.Helper()
+	other := replica.ID()%3 + 1
+	for _, u := range txns {
+		u.Topic = c.Topic(t, TopicConfig{Partitions: UnmarkedPartitions, Replication: 1})
+		for partition, broker := range [UnmarkedPartitions]int32{replica.ID(), other, other} {
+			c.Reassign(t, u.Topic, int32(partition), []int32{broker})
+		}
+		u.begin(t, c)
+	}
+
+	require.NoError(t, replica.Stop(t.Context()))
+	for _, u := range txns {
+		u.producer.end(t, u.Commits)
+		// The coordinator has then dealt with both markers. WaitLSO would wait for the leader of partition 0 too.
+		Wait(t, "the marker of partition 1", func(context.Context) (string, bool) {
+			p := c.FetchPartition(t, FetchSpec{Topic: u.Topic, Partition: 1, Broker: other})
+			return fmt.Sprint("LSO ", p.LastStableOffset), p.ErrorCode == 0 && p.LastStableOffset == p.HighWatermark
+		})
+	}
+	require.NoError(t, replica.Start(t.Context()))
+
+	for _, u := range txns {
+		c.WaitLeader(t, u.Topic, 0, replica.ID())
+		if !u.Quiet {
+			_, last := u.write(t, u.producer, 0, "next", u.NextCommits)
+			u.producer.end(t, u.NextCommits)
+			c.WaitLSO(t, u.Topic, 0, last+2)
+		}
+		u.writePlain(t, c, "after")
+	}
+}
+
+func (u *UnmarkedTxn) begin(t testing.TB, c *Cluster) {
+	t.Helper()
+	u.TransactionalID = Name(t)
+	u.producer = c.Producer(t, ProducerConfig{TransactionalID: u.TransactionalID, Timeout: 10 * Timeout})
+	u.writePlain(t, c, "before")
+	u.write(t, u.producer, 1, "unmarked", u.Commits)
+	first, last := u.write(t, u.producer, 0, "unmarked", u.Commits)
+	if u.Interleaved {
+		other := c.Producer(t, ProducerConfig{TransactionalID: Name(t)})
+		for i, commits := range []bool{true, false} {
+			_, end := u.write(t, other, 0, fmt.Sprint("other", i), commits)
+			other.end(t, commits)
+			c.WaitHW(t, u.Topic, 0, end+2)
+			_, last = u.write(t, u.producer, 0, fmt.Sprint("unmarked", i), u.Commits)
+		}
+	}
+	u.Outcome = stated.Outcome{Topic: u.Topic, First: first, Last: last, ProducerID: u.producer.ID(), Committed: u.Commits}
+}
+
+func (u *UnmarkedTxn) writePlain(t testing.TB, c *Cluster, label string) {
+	t.Helper()
+	p := c.Producer(t, ProducerConfig{Idempotent: true})
+	for partition := range int32(UnmarkedPartitions) {
+		u.write(t, p, partition, label, true)
+	}
+}
+
+// write produces a batch of two records, and returns their offsets.
+func (u *UnmarkedTxn) write(t testing.TB, p *Producer, partition int32, label string, commits bool) (first, last int64) {
+	t.Helper()
+	var b Batch
+	for _, suffix := range []string{"a", "b"} {
+		value := fmt.Appendf(nil, "%d-%s-%s", partition, label, suffix)
+		b.Records = append(b.Records, Record{Key: value, Value: value})
+	}
+	first = p.Produce(t, u.Topic, partition, b)
+	if commits {
+		for i, r := range b.Records {
+			u.Committed[partition] = append(u.Committed[partition], Written{partition, first + int64(i), string(r.Value)})
+		}
+	}
+	return first, first + 1
+}
