@@ -13,6 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"example.com/readcommitted/internal/stated"
 	"example.com/readcommitted/rcconsumer/internal/fetchplan"
 	"example.com/readcommitted/rcconsumer/internal/kgoopt"
 	"example.com/readcommitted/rcconsumer/internal/neighbour"
@@ -45,6 +46,8 @@ type config struct {
 	sessionTimeout    time.Duration
 	heartbeatInterval time.Duration
 	adjust            adjustFunc // nil if not set
+
+	stated map[partition.Key][]stated.Outcome
 
 	readUncommitted bool
 	keepControl     bool
@@ -241,6 +244,9 @@ func (c *config) compile() error {
 	if err := c.checkCallbacks(); err != nil {
 		return err
 	}
+	if err := c.readStatedOutcomes(); err != nil {
+		return err
+	}
 	if !c.regex || c.group != "" { // in a group, kgo matches the patterns
 		return nil
 	}
@@ -252,6 +258,16 @@ func (c *config) compile() error {
 		return fmt.Errorf("ConsumeExcludeTopics: %w", err)
 	}
 	return nil
+}
+
+func (c *config) readStatedOutcomes() error {
+	outcomes, err := stated.FromEnv()
+	c.stated = make(map[partition.Key][]stated.Outcome)
+	for _, o := range outcomes {
+		k := partition.Key{Topic: o.Topic, Partition: o.Partition}
+		c.stated[k] = append(c.stated[k], o)
+	}
+	return err
 }
 
 func compileAll(patterns []string) ([]*regexp.Regexp, error) {

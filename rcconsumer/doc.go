@@ -43,7 +43,7 @@
 // The list decides only a transaction whose marker is missing, or is more than 32 MiB
 // or 5 s away. A wrong list can then leak aborted records or skip committed ones.
 // [RequireMarkers] removes those limits, and [TrustAbortedList] the wait. If the log
-// proves that a marker was never written, the partition stops with an [*AnomalyError].
+// proves that a marker was never written, the partition is held; see [Position.Hold].
 //
 // In any case, a batch belongs to its producer's next marker in the log. That can be
 // the wrong marker if the replica has lost one, if the batch arrived after its own, or

@@ -122,13 +122,21 @@ func (e *VersionError) Error() string {
 }
 
 // AnomalyError is the error that polls return for an [Anomaly] under
-// [AnomalyFail], and for one of [AnomalyKindUndecidable] under any policy.
-type AnomalyError struct{ Anomaly Anomaly }
+// [AnomalyFail], and for one of [AnomalyKindUndecidable] under any policy. See also [Position.Hold].
+type AnomalyError struct {
+	Anomaly Anomaly
+	policy  AnomalyPolicy
+}
 
 func (e *AnomalyError) Error() string {
-	a := e.Anomaly
-	return fmt.Sprintf("topic %s partition %d offset %d: aborted transaction anomaly (%s), producer %d: %s",
-		a.Topic, a.Partition, a.Offset, a.Kind, a.ProducerID, a.Detail)
+	return fmt.Sprintf("topic %s partition %d offset %d: %s: %s", e.Anomaly.Topic, e.Anomaly.Partition, e.Anomaly.Offset, e.summary(), e.Anomaly.Detail)
+}
+
+func (e *AnomalyError) summary() string {
+	if e.Anomaly.Kind == AnomalyKindUndecidable {
+		return fmt.Sprintf("held at a transaction of producer %d whose marker is missing", e.Anomaly.ProducerID)
+	}
+	return fmt.Sprintf("aborted transaction anomaly (%s), producer %d", e.Anomaly.Kind, e.Anomaly.ProducerID)
 }
 
 func hasErrorCode(err error, codes ...*kerr.Error) bool {
@@ -153,6 +161,9 @@ func hasErrorCode(err error, codes ...*kerr.Error) bool {
 //   - a *kgo.ErrDataLoss, although it deserves an alert: Kafka has lost records;
 //   - UNKNOWN_SERVER_ERROR, which [Consumer.Health] reports if it lasts;
 //   - the errors that only kgo.KeepRetryableFetchErrors returns.
+//
+// It is also false for the error of a [Position.Hold], except under [AnomalyFail]. That needs an operator, but an exit
+// would stop the other partitions too, and then each member that takes the partition over.
 func NeedsAction(err error) bool {
 	if monitor.IsRecentRejection(err) {
 		return false
@@ -164,6 +175,9 @@ func NeedsAction(err error) bool {
 	}
 	if late, ok := errors.AsType[*PollIntervalError](err); ok {
 		return late.Left
+	}
+	if stop, ok := errors.AsType[*AnomalyError](err); ok {
+		return stop.Anomaly.Kind != AnomalyKindUndecidable || stop.policy == AnomalyFail
 	}
 	switch {
 	case err == nil, err == context.Canceled, err == context.DeadlineExceeded: //nolint:errorlint // a poll does not wrap them
@@ -209,7 +223,7 @@ func isUnreadable(err error) bool {
 }
 
 // publicErrors implements partition.Errors.
-type publicErrors struct{}
+type publicErrors struct{ policy AnomalyPolicy }
 
 func (publicErrors) Batch(k partition.Key, leaderEpoch int32, cause error) error {
 	return batchError(k.Topic, k.Partition, leaderEpoch, cause)
@@ -231,4 +245,6 @@ func (publicErrors) FetchVersion(got, need int16) error {
 	return &VersionError{Request: "Fetch", Got: got, Need: need}
 }
 
-func (publicErrors) Anomaly(a partition.Anomaly) error { return &AnomalyError{Anomaly: Anomaly(a)} }
+func (e publicErrors) Anomaly(a partition.Anomaly) error {
+	return &AnomalyError{Anomaly: Anomaly(a), policy: e.policy}
+}

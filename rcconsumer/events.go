@@ -16,12 +16,12 @@ func (c *Consumer) newPartitionEnv() partition.Env {
 			CommitsStart: cfg.commitsStart(), CommitsMarks: cfg.commitMode.usesMarks(), CommitRecordsOnly: cfg.commitRecordsOnly,
 			ReadUncommitted: cfg.readUncommitted, KeepControl: cfg.keepControl, KeepRetryable: cfg.keepRetryable, SkipCRC: cfg.skipCRC,
 			ReplicaFetchBytes: int(cfg.replicaFetchBytes), RequireMarkers: cfg.requireMarkers, TrustAbortedList: cfg.trustAbortedList,
-			FailOnAnomaly: cfg.anomalyPolicy == AnomalyFail, ReportAborted: implements[HookAbortedBatch](cfg.hooks),
+			Stated: cfg.stated, FailOnAnomaly: cfg.anomalyPolicy == AnomalyFail, ReportAborted: implements[HookAbortedBatch](cfg.hooks),
 			ReturnOnProgress: cfg.returnOnProgress, PrefersLag: cfg.preferLag != nil, ReplicaRecheck: cfg.replicaRecheck, StableOffsetInterval: cfg.stableInterval,
 			Decompressor: cfg.decompressor, MaxDecompressed: cfg.maxDecompressed, Pools: cfg.pools,
 		},
 		Limits: &c.limits, Budget: c.budget, Chunks: c.chunks, Pauses: &c.pauses, Origins: &c.origins, Totals: c.totals,
-		Hooks: partition.NewRecordHooks(cfg.kgoHooks, c.brokerMetadata), Owner: owner{c}, Errors: publicErrors{},
+		Hooks: partition.NewRecordHooks(cfg.kgoHooks, c.brokerMetadata), Owner: owner{c}, Errors: publicErrors{cfg.anomalyPolicy},
 	}
 }
 
@@ -69,11 +69,17 @@ func (c *Consumer) reportEvents(k partition.Key, ev *partition.Events) {
 		for _, a := range ev.Scan.Anomalies {
 			c.report.anomaly(Anomaly(a))
 		}
+		for _, entry := range ev.Scan.Stated {
+			c.report.statedOutcome(entry)
+		}
 		if u := ev.Scan.Unconfirmed; u != nil {
 			c.report.missingMarker(Anomaly{
 				Kind: AnomalyKindUnmarked, Topic: k.Topic, Partition: k.Partition, Offset: u.BaseOffset, ProducerID: u.ProducerID, Detail: u.Reason,
 			})
 		}
+	}
+	if ev.Hold != nil {
+		c.report.hold(k, ev.Hold)
 	}
 	if ev.Loss != nil {
 		c.report.loss(k, *ev.Loss)

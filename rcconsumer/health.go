@@ -154,7 +154,7 @@ const (
 	// [RequireMarkers]. The broker's LSO is too high, or it has lost or removed the marker. The consumer keeps looking.
 	CauseNoMarker Cause = "no_marker"
 	// CauseStopped means that an error has stopped a partition until SetOffsets is
-	// called.
+	// called. For a missing marker, see [Position.Hold].
 	CauseStopped Cause = "partition_stopped"
 	// CauseNotPolled means that records are buffered and the application has not
 	// polled for a minute.

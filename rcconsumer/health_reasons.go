@@ -227,7 +227,7 @@ var causeSummaries = []struct {
 	{CauseUnreadable, "unreadable data"},
 	{CauseNoData, "the broker returns no records below the end offset"},
 	{CauseNoMarker, "records wait for a transaction marker that is not in the log"},
-	{CauseStopped, "partition stopped until SetOffsets"},
+	{CauseStopped, "partition stopped"},
 	{CauseNotPolled, "buffered records are not being polled"},
 	{CauseBlocked, "blocked by an open transaction"},
 }
@@ -356,7 +356,7 @@ func summarizeUnreadable(err error) string {
 	case errors.As(err, &progress):
 		return fmt.Sprintf("no complete batch at offset %d", progress.Offset)
 	case errors.As(err, &anomaly):
-		return fmt.Sprintf("offset %d: aborted transaction anomaly (%s)", anomaly.Anomaly.Offset, anomaly.Anomaly.Kind)
+		return fmt.Sprintf("offset %d: %s", anomaly.Anomaly.Offset, anomaly.summary())
 	default:
 		return "request version does not support isolation levels"
 	}

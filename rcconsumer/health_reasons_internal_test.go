@@ -126,7 +126,7 @@ func TestErrorCauseAndSummary(t *testing.T) {
 		{kerr.CorruptMessage, CauseUnreadable, "CORRUPT_MESSAGE"},
 		{&NoProgressError{Topic: "t", Offset: 7}, CauseUnreadable, "no complete batch at offset 7"},
 		{&BatchError{Topic: "t", BaseOffset: 7, errs: []error{errors.New("secret record")}}, CauseUnreadable, "batch at offset 7 is corrupt or unsupported"},
-		{&AnomalyError{Anomaly{Kind: "leaked", Offset: 7}}, CauseUnreadable, "offset 7: aborted transaction anomaly (leaked)"},
+		{&AnomalyError{Anomaly: Anomaly{Kind: "leaked", Offset: 7}}, CauseUnreadable, "offset 7: aborted transaction anomaly (leaked), producer 0"},
 		{&VersionError{Request: "Fetch"}, CauseUnreadable, "request version does not support isolation levels"},
 		{&OffsetOutOfRangeError{Topic: "t"}, other, "OFFSET_OUT_OF_RANGE"},
 		{kerr.KafkaStorageError, other, "KAFKA_STORAGE_ERROR"},

@@ -13,7 +13,7 @@ import (
 // markerTick is the precision of the time limit of a wait for a marker.
 const markerTick = 100 * time.Millisecond
 
-// markerTimer measures the waits for markers. Its goroutine runs only while a partition waits. The zero value is
+// markerTimer measures the waits for markers, and the holds. Its goroutine runs only while there are any. The zero value is
 // ready for use.
 type markerTimer struct {
 	mu      sync.Mutex

@@ -276,7 +276,7 @@ func TestLostMarkerStopsThePartition(t *testing.T) {
 					c := env.Consumer(rctest.StartAt(1), requireMarkers)
 					var stop *rcconsumer.AnomalyError
 					require.ErrorAs(t, rctest.PollError(t, c).Err, &stop)
-					require.Regexp(t, `offset 1: .*\(undecidable\), producer 7: .*keeps markers.*do not seek.*if another replica is intact, repair the replica.*may not help: seek to offset 2 `, stop.Error())
+					require.Regexp(t, `offset 1: held .*producer 7 .*first run "rcc check audit t --replicas".*keeps markers.*rcc count t/0.*RCCONSUMER_OUTCOMES`, stop.Error())
 					rctest.RequireEmptyPoll(t, c, time.Minute)
 					require.EqualValues(t, 1, rctest.Position(c).Next)
 					require.EqualValues(t, 1, c.Metrics().Anomalies[rcconsumer.AnomalyKindUndecidable])

@@ -20,11 +20,18 @@ type pollQueue struct {
 	mu         sync.Mutex
 	turns      partition.TurnOrder
 	injected   []kgo.Fetch
+	due        dueErrors
 	groupErrs  kgo.Fetches        // from kgo; empty under kgo.BlockRebalanceOnPoll
 	moved      bool               // a position moved since the last takeMoved
 	processing []*partition.State // group partitions with records in the latest poll
 	midChunk   *partition.State   // the latest poll ended inside one of its chunks
 	changed    notify.Broadcaster // wakes blocked polls
+}
+
+// dueErrors are the errors that the next poll returns before any record.
+type dueErrors struct {
+	partitions []*partition.State // each is also in turns
+	injected   bool
 }
 
 // notify queues a ready partition or records that its position moved, and wakes blocked polls.
@@ -105,8 +112,8 @@ func (c *Consumer) PollFetches(ctx context.Context) kgo.Fetches { return c.PollR
 //
 // As in kgo, a done context or closed consumer yields a fetch with topic "",
 // partition -1 and the error ctx.Err() or kgo.ErrClientClosed. A partition error
-// is returned after all preceding records, by a poll that has no records for
-// that partition. Group errors keep kgo's form, such as a *kgo.ErrGroupSession
+// is returned after all preceding records. Unlike in kgo, a poll with an error has no records
+// of any partition. Group errors keep kgo's form, such as a *kgo.ErrGroupSession
 // with topic "" and partition 0. They end a waiting poll at once, or within 250 ms
 // under kgo.BlockRebalanceOnPoll.
 //
@@ -278,9 +285,8 @@ func (q *pollQueue) takeMoved() bool {
 	return moved
 }
 
-// finishTake requeues the polled partitions that have more to return, and removes
-// and returns the injected errors.
-func (q *pollQueue) finishTake(polled []polledPartition, inGroup bool) []kgo.Fetch {
+// finishTake requeues the polled partitions that have more to return, and makes the waiting errors due.
+func (q *pollQueue) finishTake(polled []polledPartition, inGroup bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	for i := range polled {
@@ -297,11 +303,24 @@ func (q *pollQueue) finishTake(polled []polledPartition, inGroup bool) []kgo.Fet
 		if inGroup && len(out.Fetched.Records) > 0 {
 			q.processing = append(q.processing, out.p)
 		}
+		if out.ErrorNext {
+			q.due.partitions = append(q.due.partitions, out.p)
+		}
 	}
+	q.due.injected = len(q.injected) > 0
+}
 
-	injected := q.injected
-	q.injected = nil
-	return injected
+// takeDue removes and returns the due errors.
+func (q *pollQueue) takeDue() (failed []*partition.State, injected []kgo.Fetch) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if q.due.injected {
+		injected = q.injected
+		q.injected = nil
+	}
+	failed = q.due.partitions
+	q.due = dueErrors{}
+	return failed, injected
 }
 
 func (q *pollQueue) next(ceiling int64) (p *partition.State, live bool) {

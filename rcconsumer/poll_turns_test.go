@@ -99,6 +99,7 @@ func TestErrorPrecedesTheBacklogsOfOthers(t *testing.T) {
 		b.Poll(t, c, 10)
 		env.Update(func() { stub.Handler = rctest.Always(rctest.ErrorPartition(kerr.TopicAuthorizationFailed)) })
 		env.Sleep(5 * time.Second)
+		b.Poll(t, c, 10) // it meets the error, which gets a poll of its own
 		require.ErrorIs(t, c.PollRecords(t.Context(), 10).Err(), kerr.TopicAuthorizationFailed)
 	})
 }

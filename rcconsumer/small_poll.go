@@ -70,7 +70,7 @@ func (q *pollQueue) onlyMidChunk() *partition.State {
 	// Only a whole poll makes the records of other partitions eligible for auto-commit, and returns live records
 	// and errors. They would all wait for the end of the batch.
 	othersProcessing := len(q.processing) > 1 || (len(q.processing) == 1 && q.processing[0] != q.midChunk)
-	if othersProcessing || q.turns.HasLive() || len(q.injected)+len(q.groupErrs) > 0 {
+	if othersProcessing || q.turns.HasLive() || len(q.injected)+len(q.groupErrs)+len(q.due.partitions) > 0 {
 		return nil
 	}
 	return q.midChunk

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 
 	"github.com/segmentio/kafka-go"
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -12,6 +13,27 @@ import (
 	"example.com/readcommitted/internal/broker"
 	"example.com/readcommitted/rcconsumer"
 )
+
+// errorQueue holds the errors of a poll until calls have returned them one by one. Some never repeat, such as that
+// of a stopped partition.
+type errorQueue []error
+
+// add ignores nil, and a further partition's error with the same code.
+func (q *errorQueue) add(err error) {
+	if err != nil && !slices.ContainsFunc(*q, func(queued error) bool { return errors.Is(queued, err) }) {
+		*q = append(*q, err)
+	}
+}
+
+// take returns nil if the queue is empty.
+func (q *errorQueue) take() error {
+	if len(*q) == 0 {
+		return nil
+	}
+	err := (*q)[0]
+	*q = (*q)[1:]
+	return err
+}
 
 // toKafkaError replaces an error that has a Kafka error code with kafka-go's value for it.
 func toKafkaError(err error) error {

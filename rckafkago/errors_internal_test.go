@@ -12,6 +12,7 @@ import (
 	"github.com/segmentio/kafka-go"
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
 
 	"example.com/readcommitted/internal/testkit/kafkatest"
 	"example.com/readcommitted/rcconsumer"
@@ -51,3 +52,16 @@ func TestPollErrorsFollowNeedsAction(t *testing.T) {
 }
 
 func isOneOf(name string, names ...string) bool { return slices.Contains(names, name) }
+
+func TestEachErrorOfAPollIsReturned(t *testing.T) {
+	first, second := &rcconsumer.AnomalyError{}, &rcconsumer.AnomalyError{}
+	r := &Reader{monitor: newMonitor(new(kafka.ReaderConfig), new(kafka.ConsumerGroupConfig), func() {})}
+	r.convertLocked(kgo.Fetches{{Topics: []kgo.FetchTopic{{Partitions: []kgo.FetchPartition{
+		{Err: kerr.TopicAuthorizationFailed}, {Err: first}, {Err: kerr.TopicAuthorizationFailed}, {Err: second},
+	}}}}}, new(polled))
+
+	require.Equal(t, kafka.TopicAuthorizationFailed, r.pollLocked(noWait).err)
+	require.Same(t, first, r.pollLocked(noWait).err)
+	require.Same(t, second, r.pollLocked(noWait).err)
+	require.Empty(t, r.pollErrors)
+}

@@ -94,17 +94,18 @@ const closeTimeout = 15 * time.Second
 
 // Reader has the methods of kafka.Reader. It is safe for concurrent use.
 type Reader struct {
-	config    kafka.ReaderConfig
-	consumer  *rcconsumer.Consumer
-	monitor   *monitor
-	group     *group     // nil without a GroupID
-	committer *committer // nil without a GroupID
-	cursor    *cursor    // nil with a GroupID
-	polling   *pollLock  // held while polling and seeking
-	horizons  *horizons
-	tails     tailWatch
-	usage     usage
-	fetches   atomic.Int32 // calls of FetchMessage in progress
+	config     kafka.ReaderConfig
+	consumer   *rcconsumer.Consumer
+	monitor    *monitor
+	group      *group     // nil without a GroupID
+	committer  *committer // nil without a GroupID
+	cursor     *cursor    // nil with a GroupID
+	polling    *pollLock  // held while polling and seeking
+	pollErrors errorQueue // guarded by polling
+	horizons   *horizons
+	tails      tailWatch
+	usage      usage
+	fetches    atomic.Int32 // calls of FetchMessage in progress
 
 	background sync.WaitGroup // ends soon after open
 	closeOnce  sync.Once
@@ -312,8 +313,7 @@ func (r *Reader) nextLocked(ctx context.Context, next *polled) {
 // noWait makes a poll return at once.
 var noWait context.Context
 
-// pollLocked returns the next record, or else the first error that kafka-go would return. Errors
-// that matter repeat.
+// pollLocked returns the next record, or the next error that kafka-go would return.
 func (r *Reader) pollLocked(ctx context.Context) (next polled) {
 	r.pollIntoLocked(ctx, &next)
 	return next
@@ -322,7 +322,12 @@ func (r *Reader) pollLocked(ctx context.Context) (next polled) {
 // pollIntoLocked is like pollLocked. next must be empty.
 func (r *Reader) pollIntoLocked(ctx context.Context, next *polled) {
 	for {
-		r.convert(r.consumer.PollRecords(ctx, 1), next)
+		if len(r.pollErrors) == 0 {
+			r.convertLocked(r.consumer.PollRecords(ctx, 1), next)
+		}
+		if !next.ok {
+			next.err = r.pollErrors.take()
+		}
 		switch {
 		case r.cursor == nil:
 			if next.ok && (r.config.CommitInterval == 0 || r.group.resets.Load() > 0) {
@@ -341,14 +346,14 @@ func (r *Reader) pollIntoLocked(ctx context.Context, next *polled) {
 	}
 }
 
-func (r *Reader) convert(fetches kgo.Fetches, next *polled) {
-	var firstErr error
+// convertLocked reads a poll for one record. It has either that record or any number of errors.
+func (r *Reader) convertLocked(fetches kgo.Fetches, next *polled) {
 	for _, f := range fetches {
 		for _, t := range f.Topics {
 			for i := range t.Partitions {
 				p := &t.Partitions[i]
-				if p.Err != nil && firstErr == nil {
-					firstErr = r.pollError(p.Err)
+				if p.Err != nil {
+					r.pollErrors.add(r.pollError(p.Err))
 				}
 				if len(p.Records) > 0 {
 					copyRecord(&next.message, p.Records[0], p.HighWatermark)
@@ -358,9 +363,6 @@ func (r *Reader) convert(fetches kgo.Fetches, next *polled) {
 				}
 			}
 		}
-	}
-	if !next.ok {
-		next.err = firstErr
 	}
 }
 

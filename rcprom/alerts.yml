@@ -16,6 +16,14 @@ groups:
           summary: An open transaction blocks {{ $labels.topic }}. Run `rcc txn blocked` to find its producer.
           runbook: docs/runbook.md#kafkastableoffsetstuck
 
+      # The range spans a rebalance, after which the next member is held there too.
+      - alert: KafkaMarkerMissing
+        expr: max_over_time(rcconsumer_partition_missing_marker[2m]) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: A partition of {{ $labels.topic }} is held at a missing transaction marker. Run `rcc count` to find the outcome.
+          runbook: docs/runbook.md#kafkamarkermissing
+
       - alert: KafkaHeldBackHigh
         expr: sum without (partition) (rcconsumer_partition_held_back_records) > 100000
         for: 5m

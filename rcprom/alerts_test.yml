@@ -17,6 +17,21 @@ tests:
               runbook: docs/runbook.md#kafkastableoffsetstuck
       - {alertname: KafkaStableOffsetStuck, eval_time: 7m}
 
+  - name: a hold fires at once, and outlasts a rebalance
+    interval: 1m
+    input_series:
+      - {series: 'rcconsumer_partition_missing_marker{topic="orders",partition="1"}', values: 0 1 stale 1 0 0 0}
+    alert_rule_test:
+      - {alertname: KafkaMarkerMissing, eval_time: 0m}
+      - alertname: KafkaMarkerMissing
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: {severity: critical, topic: orders, partition: "1"}
+            exp_annotations:
+              summary: A partition of orders is held at a missing transaction marker. Run `rcc count` to find the outcome.
+              runbook: docs/runbook.md#kafkamarkermissing
+      - {alertname: KafkaMarkerMissing, eval_time: 6m}
+
   - name: held-back offsets are summed by topic, with or without partition labels
     interval: 1m
     input_series:

@@ -15,6 +15,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/plugin/kprom"
 
+	"example.com/readcommitted/internal/testkit/batchtest"
 	"example.com/readcommitted/internal/testkit/kafkatest"
 	"example.com/readcommitted/rcconsumer"
 	"example.com/readcommitted/rckgo"
@@ -251,5 +252,17 @@ func TestInvalidArgumentsFailRegistration(t *testing.T) {
 		} {
 			require.ErrorContains(t, prometheus.NewRegistry().Register(collector), want)
 		}
+	})
+}
+
+func TestMissingMarkerNamesItsPartition(t *testing.T) {
+	kafkatest.Virtual(t, kafkatest.Config{}, func(t *testing.T, cluster *kafkatest.Cluster) {
+		topic := cluster.Topic(t, kafkatest.TopicConfig{})
+		gauge := fmt.Sprintf(`partition_missing_marker{partition="0",topic=%q}`, topic)
+		appendToLog := cluster.ForgeLog(t, topic, nil)
+		scrape := overHTTP(t, cluster, register(newConsumer(t, cluster, kgo.ConsumeTopics(topic))))
+		scrape.await(t, samples{gauge: 0})
+		appendToLog(batchtest.Data(0, 0).Txn(7), batchtest.Data(1, 1).Txn(7).Epoch(1), batchtest.Commit(2, 7).Epoch(2))
+		scrape.await(t, samples{gauge: 1, "live": 1})
 	})
 }

@@ -49,6 +49,11 @@ var partitionGauges = []struct {
 		merge:  math.Max,
 	},
 	{
+		metric: partitionGauge("missing_marker", "1 if the partition is held at a transaction whose marker is missing, otherwise 0."),
+		value:  func(p partition) (float64, bool) { return boolValue(p.Hold != nil), true },
+		merge:  sum,
+	},
+	{
 		metric: partitionGauge("stable_offset_age_seconds", "Time since the current last stable offset was first seen. It also grows in an idle partition."),
 		value: func(p partition) (float64, bool) {
 			return time.Since(p.StableSince).Seconds(), !p.StableSince.IsZero()

@@ -1,8 +1,10 @@
 package rcworker_test
 
 import (
+	"context"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -40,6 +42,51 @@ func TestWorkerDropsAnUnlistedTransaction(t *testing.T) {
 				require.ElementsMatch(t, test.want, handled.of(0))
 				if test.transforms {
 					require.Len(t, strings.Fields(f.output()), len(test.want))
+				}
+			})
+		})
+	}
+}
+
+// unwrittenMarker has no marker for offset 1.
+var unwrittenMarker = []batchtest.Entry{
+	batchtest.Data(0, 0), batchtest.Data(1, 1).Txn(7), batchtest.Data(2, 2).Txn(7).Epoch(1), batchtest.Commit(3, 7).Epoch(2),
+}
+
+func TestWorkerOutlastsAHold(t *testing.T) {
+	withFixture(t, 1, func(t *testing.T, f *fixture) {
+		f.ForgeLog(t, topic, nil, unwrittenMarker...)
+		var handled journal
+		m := f.start(rcworker.Config{Handle: handled.handle})
+		f.awaitCommit(0, 1)
+		f.await("the second line", func() bool { return strings.Count(m.log.String(), "a partition is held") == 2 })
+		require.True(t, m.Health().Live)
+		require.NoError(t, m.stop())
+		require.Equal(t, []int64{0}, handled.of(0))
+
+		m = f.start(rcworker.Config{Handle: handled.handle}, rcconsumer.OnAnomalyDo(rcconsumer.AnomalyFail))
+		require.ErrorAs(t, m.wait(), new(*rcconsumer.AnomalyError))
+		require.EqualValues(t, 1, f.committed(0))
+	})
+}
+
+func TestReplayEndsAtAHold(t *testing.T) {
+	for name, test := range map[string]struct {
+		log  []batchtest.Entry
+		opts []kgo.Opt
+	}{
+		"an unwritten marker": {log: unwrittenMarker},
+		"no marker":           {log: unwrittenMarker[:2], opts: []kgo.Opt{rcconsumer.RequireMarkers()}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withDeadLetters(t, func(t *testing.T, f *fixture) {
+				f.ForgeLog(t, deadTopic, nil, test.log...)
+				r := replayer{fixture: f, cfg: rcworker.Config{Handle: new(journal).handle}, opts: test.opts}
+				for range 2 { // the second starts at the held batch
+					_, err := r.run(allWaiting, time.Minute)
+					require.ErrorAs(t, err, new(*rcconsumer.AnomalyError))
+					require.NotErrorIs(t, err, context.DeadlineExceeded)
+					require.EqualValues(t, 1, f.Fake().GroupInfo(replayGroup).Commits[deadTopic][0].Offset)
 				}
 			})
 		})

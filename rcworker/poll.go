@@ -189,9 +189,21 @@ func (w *Worker) newContextLocked(p *tracker.Partition) {
 	w.contexts[p] = pc
 }
 
-// hasStoppedPartition is true after a topic was recreated under kgo.NoResetOffset, for example.
+// hasStoppedPartition is true after a topic was recreated under kgo.NoResetOffset, for example. One that is held at a
+// missing marker does not count.
 func (w *Worker) hasStoppedPartition() bool {
-	return indexOfCause(w.consumer.Health(), rcconsumer.CauseStopped) >= 0
+	stopped := 0
+	for _, r := range w.consumer.Health().Details {
+		if r.Cause == rcconsumer.CauseStopped || r.Cause == rcconsumer.CauseNoMarker {
+			stopped += r.Count
+		}
+	}
+	for _, p := range w.consumer.Metrics().Partitions {
+		if p.Hold != nil {
+			stopped--
+		}
+	}
+	return stopped > 0
 }
 
 // listOf returns a partition in the form that the consumer takes.

@@ -13,6 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"example.com/readcommitted/rcconsumer"
 	"example.com/readcommitted/rcworker/internal/tracker"
 )
 
@@ -63,7 +64,7 @@ func (r *replay) run(ctx context.Context, w *Worker) error {
 		result <- w.Run(running)
 		stop()
 	}()
-	done, err := r.awaitGoals(running, admin)
+	done, err := r.awaitGoals(running, admin, w.consumer)
 	stop()
 	if !done && ctx.Err() != nil {
 		err = fmt.Errorf("interrupted before the end: %w", ctx.Err())
@@ -198,7 +199,8 @@ func (r *replay) passedOffsets() (sum int64) {
 }
 
 // awaitGoals asks the coordinator, because another replay may own some partitions. It retries until ctx is done.
-func (r *replay) awaitGoals(ctx context.Context, admin *kadm.Client) (done bool, err error) {
+// A partition that is held at a missing marker ends there, with that error.
+func (r *replay) awaitGoals(ctx context.Context, admin *kadm.Client, c *rcconsumer.Consumer) (done bool, err error) {
 	for ; ctx.Err() == nil; sleep(ctx, replayCheckInterval) {
 		commits, commitsErr := admin.FetchOffsets(ctx, r.group)
 		ends, endsErr := r.list(ctx, admin.ListEndOffsets) // after the commits, so that no valid one is beyond them
@@ -206,15 +208,20 @@ func (r *replay) awaitGoals(ctx context.Context, admin *kadm.Client) (done bool,
 			continue
 		}
 		done = true
+		var holds error
 		for id, goal := range r.goals {
 			if end, exists := ends[id]; !exists || end.Offset < goal.Offset {
 				return false, fmt.Errorf("partition %d no longer reaches offset %d: it was truncated or recreated", id, goal.Offset)
+			}
+			if pos, _ := c.Position(r.topic, id); pos.Hold != nil && pos.Next < goal.Offset {
+				goal.Offset = pos.Next
+				holds = errors.Join(holds, pos.Hold)
 			}
 			commit, ok := commits.Lookup(r.topic, id)
 			done = done && ok && commit.Err == nil && goal.Offset <= commit.At && commit.At <= ends[id].Offset
 		}
 		if done {
-			return true, nil
+			return true, holds
 		}
 	}
 	return false, nil

@@ -34,12 +34,17 @@ func awaitCommits(ctx context.Context, c *rcconsumer.Consumer, topic string) err
 	if err := errors.Join(err, ends.Error()); err != nil {
 		return err
 	}
+	var holds error
 	for partition, end := range ends[topic] {
 		for {
 			p, _ := c.Position(topic, partition)
 			done := max(p.Committed, p.LogStartOffset)
 			reached := done >= end.Offset || p.CaughtUp() && done == p.Next // compaction can remove the end
 			if reached && done <= p.HighWatermark {                         // a higher commit predates a truncation
+				break
+			}
+			if p.Hold != nil && done == p.Next { // a marker is missing, so the partition goes no further
+				holds = errors.Join(holds, p.Hold)
 				break
 			}
 			select {
@@ -49,5 +54,5 @@ func awaitCommits(ctx context.Context, c *rcconsumer.Consumer, topic string) err
 			}
 		}
 	}
-	return nil
+	return holds
 }

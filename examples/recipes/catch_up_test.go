@@ -15,6 +15,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"example.com/readcommitted/internal/testkit/batchtest"
 	"example.com/readcommitted/internal/testkit/kafkatest"
 	"example.com/readcommitted/internal/testkit/servicetest"
 	"example.com/readcommitted/rcconsumer"
@@ -145,5 +146,17 @@ func TestRecipeRefusesStoredOffsets(t *testing.T) {
 			return offsets{topic: {0: kgo.NewOffset().At(0)}}, nil
 		}))
 		require.ErrorContains(t, err, "stored elsewhere")
+	})
+}
+
+func TestRecipeEndsAtAMissingMarker(t *testing.T) {
+	t.Parallel()
+	kafkatest.Virtual(t, kafkatest.Config{}, func(t *testing.T, c *kafkatest.Cluster) {
+		topic := c.Topic(t, kafkatest.TopicConfig{})
+		c.ForgeLog(t, topic, nil, batchtest.Data(0, 0), batchtest.Data(1, 1).Txn(7), batchtest.Data(2, 2).Txn(7).Epoch(1), batchtest.Commit(3, 7).Epoch(2))
+		handled, err := runScheduledJob(t, c, rcworker.Config{Handle: slowAt("s", time.Second)}, topic, kafkatest.Name(t))
+		require.ErrorAs(t, err, new(*rcconsumer.AnomalyError))
+		require.NotErrorIs(t, err, context.DeadlineExceeded)
+		require.EqualValues(t, 1, handled)
 	})
 }

@@ -321,6 +321,7 @@ func (w *MarkerWait) scan(s *scratch, o *Options, records []byte, list []kmsg.Fe
 	givesUp := res.Err != nil && w.limit != nil && !lookedAhead
 
 	response := s.listed(records, list)
+	s.applyStated(res, response.verdicts)
 	_, response = response.split(s.firstFrom(fetchOffset))
 	if len(response.headers) == 0 {
 		if givesUp && w.Pending() {

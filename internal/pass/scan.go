@@ -19,6 +19,7 @@ import (
 
 	"example.com/readcommitted/abortset"
 	"example.com/readcommitted/batchdecode"
+	"example.com/readcommitted/internal/stated"
 )
 
 // These aliases spare callers from importing abortset and batchdecode.
@@ -41,6 +42,8 @@ type Options struct {
 
 	Audit   *abortset.Audit // if not nil, checks markers against earlier responses
 	Aborted bool            // collect the aborted batches in Result.Aborted
+
+	Stated []stated.Outcome // those of the partition; not with Hold
 
 	Hold      Hold      // ignored with ReadUncommitted
 	Undecided Undecided // that of the previous Result
@@ -125,6 +128,7 @@ type Result struct {
 	Kept      []Kept
 	Aborted   []batchdecode.Batch // aborted batches, if Options.Aborted is set
 	Anomalies []abortset.Anomaly  // valid until the next Scan
+	Stated    []stated.Outcome    // those of Options.Stated that cover a batch of the response
 
 	Extent          Extent
 	CompressedBytes int // size of the kept v2 batches that are compressed
@@ -212,6 +216,7 @@ type scanned struct {
 	records     int32
 	compressed  bool
 	baseUnknown bool // see scratch.rebaseFirst
+	stated      statedOutcome
 }
 
 // Scan decides which batches to keep. records and list are the record batches
@@ -273,6 +278,7 @@ func (s *scratch) scan(o Options, records []byte, list []kmsg.FetchResponseTopic
 	res.Err = s.readHeaders(&o, records, next)
 	res.Extent = s.extent(o.FetchOffset())
 	s.rebaseFirst(&o, undecided)
+	s.markStated(&o, &res)
 
 	if o.Wait != nil {
 		o.Wait.scan(s, &o, records, list, &res)
@@ -293,6 +299,7 @@ func (s *scratch) scan(o Options, records []byte, list []kmsg.FetchResponseTopic
 	}
 
 	verdicts, anomalies := s.verdicts(&o, list)
+	s.applyStated(&res, verdicts)
 	first, end := s.firstFrom(o.Offset), len(s.headers)
 	if o.Hold != (Hold{}) && !o.ReadUncommitted {
 		truncated := len(records) - s.sizeOf(undecided, end)

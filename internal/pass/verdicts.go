@@ -42,11 +42,12 @@ func sizeOf(batches []scanned) int {
 	return int(last.position + last.size - batches[0].position)
 }
 
-// needsMarker reports whether batch i has records of a transaction. Compaction can keep an emptied batch longer
-// than its marker. Kafka accepts a transactional batch without a producer ID, and writes no marker for it.
+// needsMarker reports whether batch i has records of a transaction whose outcome is not stated. Compaction can keep
+// an emptied batch longer than its marker. Kafka accepts a transactional batch without a producer ID, and writes no
+// marker for it.
 func (sb *scannedBatches) needsMarker(i int) bool {
 	h := &sb.headers[i]
-	return h.Kind == abortset.Transactional && h.ProducerID >= 0 && sb.batches[i].records != 0
+	return h.Kind == abortset.Transactional && h.ProducerID >= 0 && sb.batches[i].records != 0 && sb.batches[i].stated == notStated
 }
 
 // split returns the first n batches, and the others.
@@ -82,7 +83,7 @@ func (sb *scannedBatches) appendTo(o *Options, r *Result) {
 func (sb *scannedBatches) auditInto(audit *Audit, r *Result) {
 	for i := range sb.headers {
 		if h := &sb.headers[i]; h.Kind == abortset.Transactional && !sb.needsMarker(i) {
-			h.Kind = abortset.Plain // no marker has checked its verdict, which affects no record
+			h.Kind = abortset.Plain // no marker has checked its verdict, and none should
 		}
 	}
 	known := len(r.Anomalies)

@@ -16,8 +16,8 @@ func (p *State) reportScanLocked(res *pass.Result, scanner *pass.Scanner, broker
 	if u := res.Wait.Undecidable; u != nil {
 		anomalies = append(anomalies, p.undecidableAnomaly(u, broker))
 	}
-	if len(res.Aborted)+len(anomalies) > 0 || res.Wait.Unconfirmed != nil {
-		p.events.Scan = &ScanReport{Anomalies: anomalies, Aborted: batchInfos(res.Aborted), Unconfirmed: res.Wait.Unconfirmed}
+	if len(res.Aborted)+len(anomalies)+len(res.Stated) > 0 || res.Wait.Unconfirmed != nil {
+		p.events.Scan = &ScanReport{Anomalies: anomalies, Aborted: batchInfos(res.Aborted), Unconfirmed: res.Wait.Unconfirmed, Stated: res.Stated}
 	}
 	p.stats.Anomalies += int64(len(anomalies))
 	p.env.Totals.addScan(p.topic, res, anomalies)
@@ -40,11 +40,13 @@ func firstHarmful(anomalies []pass.Anomaly, s *pass.Scanner) int {
 
 // stopAtAnomalyLocked makes the partition stop before an anomaly, unless it is to stop
 // sooner.
-func (p *State) stopAtAnomalyLocked(at int64, an Anomaly) {
-	if limit, limited := p.cursor.Limit(); !limited || at < limit {
-		p.cursor.StopAt(max(at, p.cursor.Decided()))
-		p.failures.stopped.Fail(p.env.Errors.Anomaly(an), time.Now())
+func (p *State) stopAtAnomalyLocked(at int64, an Anomaly) (stops bool) {
+	if limit, limited := p.cursor.Limit(); limited && at >= limit {
+		return false
 	}
+	p.cursor.StopAt(max(at, p.cursor.Decided()))
+	p.failures.stopped.Fail(p.env.Errors.Anomaly(an), time.Now())
+	return true
 }
 
 func (p *State) anomaliesOf(found []pass.Anomaly, s *pass.Scanner) []Anomaly {

@@ -17,6 +17,7 @@
 //   - leader.go, topic_id.go and end_offsets.go apply metadata and end offsets.
 //   - group.go has the assignment, commit.go chooses commits, and origin.go traces a record to its log.
 //   - markers.go waits for markers; wait_time.go times that, and look_ahead.go reads beyond the LSO for it.
+//   - hold.go holds the partition at a missing marker, and reports that.
 //   - read_ahead.go lends a partition to read-ahead.
 //   - report.go, anomalies.go, loss.go, deletion.go, stats.go and hooks.go report.
 package partition

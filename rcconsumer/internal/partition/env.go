@@ -6,6 +6,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"example.com/readcommitted/internal/pass"
+	"example.com/readcommitted/internal/stated"
 	"example.com/readcommitted/rcconsumer/internal/fetchbuf"
 	"example.com/readcommitted/rcconsumer/internal/kgoopt"
 	"example.com/readcommitted/rcconsumer/internal/subscription"
@@ -58,6 +59,8 @@ type Config struct {
 	ReplicaRecheck   time.Duration // how long to use a preferred read replica
 
 	StableOffsetInterval time.Duration
+
+	Stated map[Key][]stated.Outcome
 
 	Decompressor    kgo.Decompressor // nil selects the built-in codecs
 	MaxDecompressed int
@@ -131,7 +134,7 @@ type Events struct {
 	// For other goroutines:
 	LookupDue   bool // NextLookups has work
 	CommitStart bool // SelectStart has an offset
-	Waits       bool // a limited wait for a marker needs calls of Tick
+	Waits       bool // a limited wait for a marker, or a hold, needs calls of Tick
 	LSOChanged  bool
 	FirstFetch  bool // a leader has accepted the topic's ID for the first time
 	SuspectID   bool // only Metadata responses can tell whether the topic was recreated
@@ -140,6 +143,7 @@ type Events struct {
 
 	// For logs and hooks:
 	Err          error // an error that is being retried
+	Hold         error // that of a hold which is due to be logged
 	LoginRefused bool  // an error for a refused login was queued
 	Reset        *ResetEvent
 	Loss         *Loss
@@ -155,6 +159,7 @@ type ScanReport struct {
 	Aborted   []AbortedBatch
 	// Unconfirmed is a batch that the lists have decided because its marker is missing, or nil.
 	Unconfirmed *pass.Undecidable
+	Stated      []stated.Outcome // those that have decided a batch
 }
 
 // Anomaly has the fields of the consumer's Anomaly.

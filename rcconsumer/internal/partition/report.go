@@ -15,6 +15,8 @@ type Snapshot struct {
 	EndsOutdated bool
 	// FetchHeld is like EndsOutdated if the fetcher has held back a request since its latest response.
 	FetchHeld bool
+	// Hold is the error of a missing marker at the position, or nil.
+	Hold error
 	// HeldSince is when an open transaction began to block the current LSO, or zero if none does.
 	HeldSince time.Time
 	// OldestTimestamp belongs to the oldest buffered record, if HasRecords is set. It is in
@@ -33,7 +35,7 @@ func (p *State) Snapshot() Snapshot {
 	p.lockPassive()
 	defer p.unlock()
 	s := Snapshot{
-		Position: p.positionLocked(), HeldSince: p.heldSince, Stats: p.stats,
+		Position: p.positionLocked(), Hold: p.reachedHoldLocked(), HeldSince: p.heldSince, Stats: p.stats,
 		Leader: p.leader, LeaderEpoch: p.leaderEpoch, Revoked: p.group.revoked(), Lost: p.group.lost(), Closed: p.closed,
 	}
 	if !p.queue.Deliverable() && !p.paused() {

@@ -334,6 +334,7 @@ func (p *State) passOptionsLocked() pass.Options {
 		SkipCRC:         p.env.SkipCRC,
 		Audit:           p.cursor.Audit(),
 		Aborted:         p.env.ReportAborted,
+		Stated:          p.env.Stated[p.Key()],
 		Wait:            p.cursor.Wait(),
 	}
 }

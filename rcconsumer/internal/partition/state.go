@@ -125,6 +125,7 @@ type State struct {
 	// LSO has reached the high watermark.
 	heldSince time.Time
 	wait      waitState
+	hold      holdState
 	// startedAt is when the partition was added, or initialized by its group.
 	startedAt time.Time
 	// lastTimestamp belongs to the last record returned since the last seek, or else to a response

@@ -21,6 +21,8 @@ type Turn struct {
 	Chunk fetchbuf.Limit
 	// Finishing limits the turn to the rest of the open chunk.
 	Finishing bool
+	// LeavesError keeps an error for TakeError.
+	LeavesError bool
 }
 
 // Taken is one partition's part of a poll.
@@ -29,9 +31,10 @@ type Taken struct {
 	TopicID topicid.ID
 
 	// After the latest turn:
-	More     bool // records or an error remain, and the caller must queue the partition for polls again
-	MidChunk bool // it ended inside a chunk
-	Few      bool // so little remains that a live partition keeps its priority
+	More      bool // records or an error remain, and the caller must queue the partition for polls again
+	ErrorNext bool // it has left an error, and has taken no record
+	MidChunk  bool // it ended inside a chunk
+	Few       bool // so little remains that a live partition keeps its priority
 }
 
 // Cost describes the size of a turn.
@@ -66,6 +69,7 @@ func (p *State) Take(turn Turn, out *Taken) (cost Cost, ok bool) {
 	p.polling = false
 	out.TopicID = p.topicID.ID()
 	out.More = p.pollableLocked()
+	out.ErrorNext = turn.LeavesError && len(parts) == 0 && p.errorIsNextLocked()
 	out.MidChunk = p.queue.MidChunk()
 	out.Few = p.queue.Bytes() <= fetchsched.FewBytes
 	cost.WireBytes = p.stats.DeliveredBytes - delivered
@@ -102,7 +106,7 @@ func (p *State) takeChunksLocked(turn Turn, parts [][]*kgo.Record, fp *kgo.Fetch
 		fp.LogStartOffset = cf.LogStartOffset
 		if !cf.HasRecords() {
 			// A program may skip the records of a partition that has an error, and would lose them.
-			if len(parts) == 0 {
+			if len(parts) == 0 && !turn.LeavesError {
 				fp.Err = p.takeErrorLocked(cf)
 			}
 			break // an error that follows records is returned by the next poll
@@ -170,6 +174,25 @@ func (p *State) EndProcessing() {
 	defer p.unlock()
 	p.group.tracker.EndProcessing()
 }
+
+// TakeError is like Take if an error is next, and otherwise does nothing.
+func (p *State) TakeError(out *Taken) {
+	p.lock()
+	defer p.unlock()
+	if p.polling || !p.errorIsNextLocked() {
+		return
+	}
+
+	cf, before := p.queue.Head(), p.pos.Next
+	out.TopicID = p.topicID.ID()
+	out.Fetched = kgo.FetchPartition{Partition: p.id, HighWatermark: cf.HighWatermark, LastStableOffset: cf.LastStableOffset, LogStartOffset: cf.LogStartOffset}
+	out.Fetched.Err = p.takeErrorLocked(cf)
+	p.events.Moved = p.pos.Next != before
+	p.events.Freed = true
+	p.events.Decode = p.nextToDecodeLocked() != nil
+}
+
+func (p *State) errorIsNextLocked() bool { return p.pollableLocked() && !p.queue.Head().HasRecords() }
 
 // takeErrorLocked removes and returns the error of cf, and advances the buffer.
 func (p *State) takeErrorLocked(cf *fetchbuf.CompletedFetch) error {

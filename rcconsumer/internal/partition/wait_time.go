@@ -12,15 +12,21 @@ import (
 // A limited wait for a marker ends after pass.MaxWaitTime. A throttled broker sends no response for longer than
 // that, so the owner's timer adds the time, and releases the batches.
 
-// Tick adds to the time of a limited wait, and releases the batches that need not wait any longer. It returns
-// false once nothing waits. Events.Waits then announces the next wait.
+// startTicksLocked has the owner call Tick.
+func (p *State) startTicksLocked() {
+	p.events.Waits = p.events.Waits || !p.wait.timed
+	p.wait.timed = true
+}
+
+// Tick adds to the time of a limited wait, and releases the batches that need not wait any longer. It also reports
+// a hold. It returns false once there is neither. Events.Waits then announces the next.
 func (p *State) Tick(elapsed time.Duration) (waits bool) {
 	p.lock()
 	defer p.unlock()
 	w := p.cursor.Wait()
 	if !w.Limited() || !w.Pending() {
-		p.wait.timed = false
-		return false
+		p.wait.timed = p.reportHoldLocked()
+		return p.wait.timed
 	}
 
 	if p.waitTimeRunsLocked() {
