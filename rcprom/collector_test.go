@@ -206,6 +206,7 @@ func TestWithoutPartitionLabels(t *testing.T) {
 		require.Equal(t, samples{
 			`partition_readable_lag_records{partition="",topic="t"}`: 3,
 			`partition_held_back_records{partition="",topic="t"}`:    4,
+			`partition_missing_marker{partition="",topic="t"}`:       0,
 			`partition_held_back_seconds{partition="",topic="t"}`:    of("held_back_seconds", 0),
 			`partition_` + sampled + `{partition="",topic="t"}`:      min(of(sampled, 0), of(sampled, 1)),
 		}, inProcess(t, register(c, rcprom.WithoutPartitionLabels()))().containing("partition_"))

@@ -50,7 +50,7 @@ var partitionGauges = []struct {
 	},
 	{
 		metric: partitionGauge("missing_marker", "1 if the partition is held at a transaction whose marker is missing, otherwise 0."),
-		value:  func(p partition) (float64, bool) { return boolValue(p.Hold != nil), true },
+		value:  func(p partition) (float64, bool) { return boolValue(p.Hold != nil), p.Next >= 0 },
 		merge:  sum,
 	},
 	{
