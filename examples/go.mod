@@ -4,11 +4,13 @@ go 1.26.0
 
 require (
 	example.com/readcommitted v0.2.0
+	example.com/readcommitted/rckafkago v0.0.0
 	example.com/readcommitted/rcpostgres v0.0.0
 	example.com/readcommitted/rcprom v0.0.0
 	github.com/jackc/pgx/v5 v5.14.1
 	github.com/lib/pq v1.12.3
 	github.com/prometheus/client_golang v1.25.0
+	github.com/segmentio/kafka-go v0.4.51
 	github.com/stretchr/testify v1.12.1
 	github.com/twmb/franz-go v1.22.5
 	github.com/twmb/franz-go/pkg/kadm v1.20.0
@@ -41,3 +43,5 @@ replace example.com/readcommitted => ../
 replace example.com/readcommitted/rcprom => ../rcprom
 
 replace example.com/readcommitted/rcpostgres => ../rcpostgres
+
+replace example.com/readcommitted/rckafkago => ../rckafkago

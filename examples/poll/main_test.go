@@ -18,7 +18,7 @@ import (
 	"example.com/readcommitted/rcconsumer"
 )
 
-func TestMain(m *testing.M) { servicetest.Main(m, main) }
+func TestMain(m *testing.M) { servicetest.Main(m, childMain) }
 
 func TestServiceCommitsItsOutputAtASignal(t *testing.T) {
 	c := kafkatest.Fake(t, kafkatest.Config{Fake: []kfake.Opt{kfake.SeedTopics(1, "orders")}})

@@ -91,7 +91,7 @@ func (c *Cluster) LeaveUnmarked(t testing.TB, replica *localkafka.Node, txns ...
 			u.producer.end(t, u.NextCommits)
 			c.WaitLSO(t, u.Topic, 0, last+2)
 		}
-		u.writePlain(t, c, "after")
+		u.WritePlain(t, c, "after")
 	}
 }
 
@@ -99,7 +99,7 @@ func (u *UnmarkedTxn) begin(t testing.TB, c *Cluster) {
 	t.Helper()
 	u.TransactionalID = Name(t)
 	u.producer = c.Producer(t, ProducerConfig{TransactionalID: u.TransactionalID, Timeout: 10 * Timeout})
-	u.writePlain(t, c, "before")
+	u.WritePlain(t, c, "before")
 	u.write(t, u.producer, 1, "unmarked", u.Commits)
 	first, last := u.write(t, u.producer, 0, "unmarked", u.Commits)
 	if u.Interleaved {
@@ -114,7 +114,8 @@ func (u *UnmarkedTxn) begin(t testing.TB, c *Cluster) {
 	u.Outcome = stated.Outcome{Topic: u.Topic, First: first, Last: last, ProducerID: u.producer.ID(), Committed: u.Commits}
 }
 
-func (u *UnmarkedTxn) writePlain(t testing.TB, c *Cluster, label string) {
+// WritePlain appends two plain records to each partition, and adds them to Committed. Each call needs another label.
+func (u *UnmarkedTxn) WritePlain(t testing.TB, c *Cluster, label string) {
 	t.Helper()
 	p := c.Producer(t, ProducerConfig{Idempotent: true})
 	for partition := range int32(UnmarkedPartitions) {
