@@ -121,17 +121,15 @@ func (in *Inspector) checkCoordinators(ctx context.Context, brokers []int32) err
 	return nil
 }
 
-const transactionLog = "__transaction_state"
-
-var errLogOffline = errors.New("a partition of " + transactionLog + " is unavailable")
+var errLogOffline = errors.New("a partition of " + StateTopic + " is unavailable")
 
 // hasNoLog reports whether all brokers agree that the transaction log does not
 // exist, as after a restore of only the data topics. One broker's metadata could
 // be stale.
 func (in *Inspector) hasNoLog(ctx context.Context, brokers []int32) bool {
 	_, err := eachBroker(brokers, func(id int32) ([]string, error) {
-		cluster, err := broker.Metadata(ctx, in.node(id), transactionLog)
-		if err == nil && !errors.Is(cluster.Topics[transactionLog].Err, kerr.UnknownTopicOrPartition) {
+		cluster, err := broker.Metadata(ctx, in.node(id), StateTopic)
+		if err == nil && !errors.Is(cluster.Topics[StateTopic].Err, kerr.UnknownTopicOrPartition) {
 			err = errLogOffline
 		}
 		return nil, err
@@ -144,7 +142,7 @@ func (in *Inspector) checkLogLeaders(ctx context.Context, brokers []int32) error
 	if in.hasNoLog(ctx, brokers) {
 		return nil
 	}
-	scope := []TopicPartition{{transactionLog, AllPartitions}}
+	scope := []TopicPartition{{StateTopic, AllPartitions}}
 	meta, err := in.metadata(ctx, scope)
 	if err != nil {
 		return err
