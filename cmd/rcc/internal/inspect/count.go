@@ -18,7 +18,14 @@ header is decoded.
 PLAIN (non-transactional), COMMITTED, ABORTED and OPEN records, MARKERS and GAPS add
 up to END minus START. Gaps are compacted or unreadable offsets, and fences.
 UNKNOWN records appear if their marker is lost, or in a corrupt or missing file.
-Consumers get the plain and committed records below the last stable offset (LSO).`
+Consumers get the plain and committed records below the last stable offset (LSO).
+
+On a topic, count also lists each transaction without a marker, up to 1,000 for a
+partition, and looks up its outcome in __transaction_state. That needs the READ ACL
+on that topic. It prints the value of RCCONSUMER_OUTCOMES that lets a held consumer
+go on. The records still count as UNKNOWN, and the exit code is 4. If the history
+proves no outcome, count says why. A hanging transaction gets its outcome too, but
+no entry, and counts as OPEN; finding one needs the ACLs of rcc txn blocked.`
 
 // NewCountCommand returns the rcc count command.
 func NewCountCommand(a *cli.App) *cobra.Command {
@@ -50,8 +57,11 @@ type countReport struct {
 	Topic      string           `json:"topic"`
 	Partitions []partitionCount `json:"partitions"`
 	Total      *counts          `json:"total"` // nil unless every partition was read
+	Unmarked   []*unmarkedTxn   `json:"unmarked_transactions,omitempty"`
+	Outcomes   string           `json:"outcomes,omitempty"` // the value for the variable
 
-	sum counts
+	sum        counts
+	connection []string // the flags for a suggested command
 }
 
 type partitionCount struct {
@@ -114,7 +124,9 @@ func (r *countReport) add(o origin, summary segment.Summary) {
 	r.Partitions = append(r.Partitions, p)
 }
 
-func (r *countReport) text() string {
+func (r *countReport) text() string { return r.table() + r.unmarkedText() }
+
+func (r *countReport) table() string {
 	table := [][]string{{"PARTITION", "START", "LSO", "END", "PLAIN", "COMMITTED", "ABORTED", "OPEN", "MARKERS", "GAPS"}}
 	if r.sum.Unknown > 0 {
 		table[0] = append(table[0], "UNKNOWN")

@@ -17,23 +17,16 @@ func (r *countReport) countLive(ctx context.Context, t *target, client *kgo.Clie
 	if err != nil {
 		return err
 	}
-	// unmarked counts the records without a marker in transactions that began below the
-	// LSO, which the broker therefore regards as ended.
-	unmarked := map[*leader.Partition]*int64{}
+	scans := map[*leader.Partition]*markerless{}
 	plan := func(l *live) (scanSpec, error) {
-		records := new(int64)
-		unmarked[l.at] = records
-		return scanSpec{needed: l.sampled.hw, visitor: segment.Visitor{Transaction: func(t *segment.Transaction) error {
-			if t.Outcome == segment.Undecided && max(t.FirstOffset, l.sampled.start) < l.sampled.lso {
-				*records += t.Records
-			}
-			return nil
-		}}}, nil
+		scans[l.at] = newMarkerless(l.sampled)
+		return scanSpec{needed: l.sampled.hw, visitor: segment.Visitor{Transaction: scans[l.at].add}}, nil
 	}
+	var unmarked, open []*unmarkedTxn
 	var failed cli.Failures
 	for i, result := range lt.scanAll(ctx, plan) {
 		p := lt.partitions[i]
-		if result.err == nil && *unmarked[p] > 0 { // a broker reads its HW and LSO one after the other
+		if result.err == nil && scans[p].belowLSO > 0 { // a broker reads its HW and LSO one after the other
 			lt.resample(ctx, p)
 			result = lt.finishScan(ctx, p, lt.scanAlone(ctx, p, plan), plan)
 		}
@@ -41,13 +34,23 @@ func (r *countReport) countLive(ctx context.Context, t *target, client *kgo.Clie
 			failed.Add(fmt.Errorf("%s: %w", p, result.err))
 			continue
 		}
-		if n := *unmarked[p]; n > 0 {
-			t.app.Warnf("%s: a transaction below the LSO has no marker; its outcome is unknown", p)
+		if n := scans[p].belowLSO; n > 0 {
+			t.app.Warnf("%s: a transaction below the LSO has no marker, so its records count as unknown", p)
 			result.summary.Open -= n
 			result.summary.Unknown += n
 			t.problems.Undecided = true
 		}
 		r.add(origin{topic: p.Topic, partition: p.Index}, result.summary)
+		unmarked = append(unmarked, scans[p].ended...)
+		open = append(open, scans[p].open...)
+	}
+
+	unmarked = append(unmarked, lt.hanging(ctx, t.topic, open)...)
+	lt.findOutcomes(ctx, t.topic, unmarked)
+	r.setUnmarked(unmarked)
+	r.connection = t.app.ConnectionFlags()
+	if ctx.Err() != nil && len(failed) == 0 {
+		return cli.ErrInterrupted
 	}
 	return failed.Err()
 }

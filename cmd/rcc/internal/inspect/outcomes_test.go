@@ -1,0 +1,121 @@
+package inspect
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/require"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kfake"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	bt "example.com/readcommitted/internal/testkit/batchtest"
+	"example.com/readcommitted/internal/testkit/kafkatest"
+	"example.com/readcommitted/internal/txns"
+)
+
+// twoUnmarked has no marker for the epochs 0 and 1 of producer 7. The first has a plain record between its batches.
+var twoUnmarked = bt.Log{
+	bt.Data(0, 0).Txn(7), bt.Data(1, 1), bt.Data(2, 3).Txn(7), bt.Data(4, 4).Txn(7).Epoch(1), bt.Data(5, 5).Txn(7).Epoch(2), bt.Commit(6, 7).Epoch(3),
+}
+
+// txnState returns a record of the coordinators' log, for producer 7 and orders/0.
+func txnState(state kmsg.TransactionState, epoch int16) kafkatest.Record {
+	key := kmsg.TxnMetadataKey{TransactionalID: "checkout"}
+	value := kmsg.TxnMetadataValue{
+		Version: 1, ProducerID: 7, ProducerEpoch: epoch, State: state, ClientTransactionVersion: 2,
+		Topics: []kmsg.TxnMetadataValueTopic{{Topic: "orders", Partitions: []int32{0}}},
+	}
+	return kafkatest.Record{Key: key.AppendTo(nil), Value: value.AppendTo(nil)}
+}
+
+var commitThenAbort = []kafkatest.Record{
+	txnState(kmsg.TransactionStateEmpty, 0),
+	txnState(kmsg.TransactionStateOngoing, 0), txnState(kmsg.TransactionStatePrepareCommit, 1), txnState(kmsg.TransactionStateCompleteCommit, 1),
+	txnState(kmsg.TransactionStateOngoing, 1), txnState(kmsg.TransactionStatePrepareAbort, 2), txnState(kmsg.TransactionStateCompleteAbort, 2),
+}
+
+// unmarkedCluster serves twoUnmarked as orders, and returns the flag that names its broker.
+func unmarkedCluster(t *testing.T, history []kafkatest.Record) (c *kafkatest.Cluster, brokers string) {
+	const partitions = 3
+	c = kafkatest.Fake(t, kafkatest.Config{Fake: []kfake.Opt{kfake.SeedTopics(1, "orders"), kfake.SeedTopics(partitions, txns.StateTopic)}})
+	c.Produce(t, txns.StateTopic, txns.StatePartition("checkout", partitions), kafkatest.Batch{Records: history})
+	c.ForgeLog(t, "orders", nil, twoUnmarked...)
+	return c, "-b" + c.Addrs()[0]
+}
+
+func TestCountPrintsTheOutcomesToState(t *testing.T) {
+	const value = "orders/0@0-3:7=commit,orders/0@4-4:7=abort"
+	_, brokers := unmarkedCluster(t, commitThenAbort)
+	out, _ := rcc(t, 4, "count", "orders", brokers)
+	require.Regexp(t, `
+orders/0, offsets 0 to 3: no marker, outcome committed
+  producer 7, epoch 0, transactional ID "checkout"
+  other clients follow the producer's next marker: commit at offset 6
+
+orders/0, offsets 4 to 4: no marker, outcome aborted
+(.+\n)+    rcc check audit __consumer_offsets -b \S+
+
+.+
+RCCONSUMER_OUTCOMES='`+value+`'
+$`, out)
+
+	r := rccJSON[countReport](t, 4, "count", "orders", brokers)
+	next := &nextMarker{Offset: 6, Type: "commit"}
+	require.Equal(t, value, r.Outcomes)
+	require.Equal(t, []*unmarkedTxn{
+		{Last: 3, ProducerID: 7, TransactionalID: "checkout", Outcome: "committed", Entry: "orders/0@0-3:7=commit", NextMarker: next},
+		{First: 4, Last: 4, ProducerID: 7, ProducerEpoch: 1, TransactionalID: "checkout", Outcome: "aborted", Entry: "orders/0@4-4:7=abort", NextMarker: next},
+	}, r.Unmarked)
+	require.EqualValues(t, 4, r.Total.Unknown, "the count describes the log")
+}
+
+func TestCountGuessesNoOutcome(t *testing.T) {
+	oneEpoch := []kafkatest.Record{
+		txnState(kmsg.TransactionStateEmpty, 0),
+		txnState(kmsg.TransactionStateOngoing, 0), txnState(kmsg.TransactionStatePrepareCommit, 0), txnState(kmsg.TransactionStateCompleteCommit, 0),
+		txnState(kmsg.TransactionStateOngoing, 0), txnState(kmsg.TransactionStatePrepareAbort, 1), txnState(kmsg.TransactionStateCompleteAbort, 1),
+	}
+	for name, tt := range map[string]struct {
+		history   []kafkatest.Record
+		forbidden bool
+		reason    string
+	}{
+		"compacted":       {history: commitThenAbort[6:], reason: string(txns.NoHistory)},
+		"keeps its epoch": {history: oneEpoch, reason: string(txns.KeepsEpoch)},
+		"forbidden":       {history: commitThenAbort, forbidden: true, reason: "cannot read __transaction_state: Metadata: TOPIC_AUTHORIZATION_FAILED"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			c, brokers := unmarkedCluster(t, tt.history)
+			if tt.forbidden {
+				c.Fake().Fault(kfake.Fault{Topic: txns.StateTopic, Err: kerr.TopicAuthorizationFailed, Count: -1})
+			}
+			out, _ := rcc(t, 4, "count", "orders", brokers)
+			require.Contains(t, out, "offsets 0 to 3: no marker, outcome unknown")
+			require.Contains(t, out, tt.reason)
+			require.Contains(t, out, "run rcc explain on a record of this transaction in another partition")
+			require.Contains(t, out, "add orders/0@0-3:7=OUTCOME to RCCONSUMER_OUTCOMES")
+			require.NotContains(t, out, "RCCONSUMER_OUTCOMES=")
+
+			r := rccJSON[countReport](t, 4, "count", "orders", brokers)
+			require.Empty(t, r.Outcomes)
+			require.Equal(t, "unknown", r.Unmarked[0].Outcome)
+			require.Contains(t, r.Unmarked[0].Reason, tt.reason)
+		})
+	}
+}
+
+func TestCountStatesTheKnownOutcomeBesideAnUnknownOne(t *testing.T) {
+	_, brokers := unmarkedCluster(t, commitThenAbort[3:])
+	r := rccJSON[countReport](t, 4, "count", "orders", brokers)
+	require.Equal(t, "unknown", r.Unmarked[0].Outcome)
+	require.Equal(t, "orders/0@4-4:7=abort", r.Outcomes)
+}
+
+func TestCountLooksUpNoRunningTransaction(t *testing.T) {
+	c := kafkatest.Fake(t, kafkatest.Config{})
+	topic := c.Topic(t, kafkatest.TopicConfig{})
+	c.Producer(t, kafkatest.ProducerConfig{TransactionalID: kafkatest.Name(t)}).Produce(t, topic, 0, kafkatest.Values("open"))
+	out, errs := rcc(t, 0, "count", topic, "-b"+c.Addrs()[0])
+	require.NotContains(t, out+errs, "outcome")
+	require.NotContains(t, out+errs, "hanging")
+}
