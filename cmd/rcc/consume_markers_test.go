@@ -8,6 +8,7 @@ import (
 
 	"example.com/readcommitted/cmd/rcc/internal/cli"
 	"example.com/readcommitted/cmd/rcc/internal/clitest"
+	"example.com/readcommitted/internal/stated"
 	"example.com/readcommitted/internal/testkit/batchtest"
 	"example.com/readcommitted/internal/testkit/kafkatest"
 )
@@ -38,8 +39,10 @@ func TestConsumeWithAWrongList(t *testing.T) {
 		tooFar    = `^rcc: wrong output: orders/0: skipped committed .* offset 4\n.*stopped waiting .* again with --require-markers\n$`
 		missing   = `^rcc: output may be wrong: orders/0 at offset [12], producer 7: a transaction's marker is missing, so the broker's list .*\n.*rcc check audit.*\n$`
 		skipped   = `skipped committed records of producer 8 within offsets 1 to 3`
-		undecided = `offset 2: .*producer 7: .*seek to offset 3 .*\n.*--from OFFSET`
-		unwritten = `offset 2: .*producer 7: [^;]* no gap in between; see docs/kafka-faults.md#a-marker-that-is-never-written\n$`
+		held      = `^rcc: orders/0 is held at offset 2, .* producer 7 .*`
+		wayPast   = `.*"rcc count orders/0".*RCCONSUMER_OUTCOMES.* --trust-aborted-list .*\nrcc: error: orders/0 was not read to its end, .*\n$`
+		undecided = held + `may have lost the marker.*; --require-markers needs` + wayPast
+		unwritten = held + `no gap in between.*KAFKA-20734` + wayPast
 		unmarked  = `^rcc: output may be wrong: orders/0 at offset 2, producer 7: the marker at offset 4 .*\n.*rcc check audit.*\n$`
 	)
 	for _, test := range []struct {
@@ -89,7 +92,7 @@ func TestConsumeWithAWrongList(t *testing.T) {
 		{listedCommit, "--require-markers -e 3 --last 1", "2 ", cli.ExitOK, "^$"},
 		{listedCommit, "--require-markers -e stable --last 2", "3 5 ", cli.ExitOK, "^$"},
 		{lostMarker, "--require-markers -e stable", "0 ", cli.ExitUndecided, undecided},
-		{lostMarker, "--require-markers -g g", "0 ", cli.ExitUndecided, undecided},
+		{lostMarker, "--require-markers -e stable -g g", "0 ", cli.ExitUndecided, undecided},
 		{lostMarker[1:], "--require-markers -e stable --last 2", "", cli.ExitUndecided, undecided},
 		{lostMarker, "--require-markers -e 2", "0 ", cli.ExitOK, "^$"},
 		{lostMarker, "--require-markers -e stable -o 3", "5 ", cli.ExitOK, "^$"},
@@ -123,15 +126,89 @@ func TestSignalAndClosedPipeKeepTheirCodesAfterALeak(t *testing.T) {
 	require.Contains(t, stderr.String(), "wrong output")
 }
 
-func TestConsumeWaitsForAMissingMarker(t *testing.T) {
-	kafkatest.SkipIfShort(t, "waits 5 s for the report")
+func TestTailGoesOnWhenAMissingMarkerComes(t *testing.T) {
+	kafkatest.SkipIfShort(t, "waits 2 s for the hold")
 	t.Parallel()
-	args, appendToLog := forgeOrders(t, listedCommit[:2], "--require-markers -e stable --last 4")
+	args, appendToLog := forgeOrders(t, listedCommit[:2], "--require-markers -n 4")
 	rcc := startCommand(t, args...)
-	rcc.waitForStderr(t, "--require-markers waits")
-	require.Regexp(t, "waiting: .*offset 1, producer 8", rcc.errs.String())
+	rcc.waitForStderr(t, "orders/0 is held at offset 1, where a transaction of producer 8 has no marker")
 	require.Equal(t, "0 ", rcc.out.String())
 	appendToLog(listedCommit[2:]...)
 	require.Equal(t, cli.ExitOK, rcc.exitCode(t))
 	require.Equal(t, "0 1 2 3 ", rcc.out.String())
+}
+
+func TestBoundedReadEndsWhereTheLogLacksAMarker(t *testing.T) {
+	kafkatest.SkipIfShort(t, "waits 2 s for the hold")
+	t.Parallel()
+	for _, flags := range []string{"", "--last 4", "-g g"} {
+		t.Run(flags, func(t *testing.T) {
+			t.Parallel()
+			args, _ := forgeOrders(t, listedCommit[:2], "--require-markers -e stable "+flags)
+			rcc := startCommand(t, args...)
+			require.Equal(t, cli.ExitUndecided, rcc.exitCode(t), &rcc.errs)
+			require.Equal(t, "0 ", rcc.out.String())
+			require.Regexp(t, `^rcc: orders/0 is held at offset 1, .*the log ends without that marker.*\n.*not read to its end.*\n$`, rcc.errs.String())
+		})
+	}
+}
+
+func TestMemberStaysAtAHoldAndCommitsUpToIt(t *testing.T) {
+	t.Parallel()
+	cluster, args := ordersCluster(t, 1)
+	cluster.ForgeLog(t, "orders", nil, twoEpochs...)
+	rcc := startCommand(t, append([]string{"consume", "-q"}, args...)...)
+	rcc.waitForStderr(t, "orders/0 is held at offset 2")
+	rcc.interrupt(t)
+	require.EqualValues(t, 2, committedOffset(cluster.Fake(), "g", "orders", 0))
+}
+
+func TestConsumeFollowsAStatedOutcome(t *testing.T) {
+	const commit, abort = "orders/0@2-2:7=commit", "orders/0@2-2:7=abort"
+	thenAborts := batchtest.Log{twoEpochs[0], twoEpochs[1], twoEpochs[2], batchtest.Abort(4, 7).Epoch(2)}
+	for _, test := range []struct {
+		log                  batchtest.Log
+		entry, flags, stdout string
+	}{
+		{twoEpochs, commit, "", "0 1 2 3 "},
+		{twoEpochs, abort, "", "0 1 3 "},
+		{twoEpochs, abort, "-g g", "0 1 3 "},
+		{twoEpochs, abort, "--require-markers", "0 1 3 "},
+		{twoEpochs, abort, "--trust-aborted-list", "0 1 3 "},
+		{twoEpochs, commit, "--last 2", "2 3 "},
+		{twoEpochs, abort, "--last 2", "1 3 "},
+		{twoEpochs, abort, "--last 2 --trust-aborted-list", "1 3 "},
+		{thenAborts, commit, "--last 2", "1 2 "},
+		{thenAborts, abort, "--last 2", "0 1 "},
+		{lostMarker, abort, "--last 2 --require-markers", "0 5 "},
+		{listedCommit[:2], "orders/0@1-3:8=commit", "--last 2 --require-markers", "2 3 "},
+	} {
+		t.Run(test.entry+" "+test.flags, func(t *testing.T) {
+			t.Setenv(stated.Variable, "orders/1@0-9:7=abort,"+test.entry)
+			args, _ := forgeOrders(t, test.log, "-e stable "+test.flags)
+			rcc := startCommand(t, args...)
+			require.Equal(t, cli.ExitOK, rcc.exitCode(t), &rcc.errs)
+			require.Equal(t, test.stdout, rcc.out.String())
+			require.Equal(t, "rcc: "+stated.UsedMessage+": "+test.entry+"\n", rcc.errs.String())
+		})
+	}
+}
+
+func TestReadUncommittedIgnoresAStatedOutcome(t *testing.T) {
+	t.Setenv(stated.Variable, "orders/0@2-2:7=abort")
+	args, _ := forgeOrders(t, twoEpochs, "-e hw --last 2 --isolation-level read_uncommitted")
+	rcc := startCommand(t, args...)
+	require.Equal(t, cli.ExitOK, rcc.exitCode(t), &rcc.errs)
+	require.Equal(t, "2 3 ", rcc.out.String())
+	require.Empty(t, rcc.errs.String())
+}
+
+func TestMalformedOutcomesAreAUsageError(t *testing.T) {
+	t.Setenv(stated.Variable, "orders/0@2-2:7=OUTCOME")
+	cluster, _ := ordersCluster(t, 1)
+	for _, command := range []string{"consume orders", "consume orders -g g", "check run", "demo"} {
+		rcc := startCommand(t, append(strings.Fields(command), "-b", cluster.Addrs()[0])...)
+		require.Equal(t, cli.ExitUsage, rcc.exitCode(t), command)
+		require.Contains(t, rcc.errs.String(), stated.Variable+`: entry "orders/0@2-2:7=OUTCOME"`)
+	}
 }

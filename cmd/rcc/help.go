@@ -40,7 +40,7 @@ Special cases:
     verdict exits with 4, and any other with 0.
   - A corrupt batch gives 3. lag exits with 4, because its 3 means high lag.
   - consume exits with 3 if it has printed aborted records or skipped committed
-    ones, and with 4 if it stops at a transaction whose marker is missing.
+    ones, and with 4 if a read with --until is held at a missing marker.
   - A path that is not a Kafka log gives 4.
   - Until the cluster removes an unresponsive broker from its metadata, the
     lookup of a coordinator can fail, even if the coordinator is another broker.

@@ -110,7 +110,12 @@ func newRunCommand(a *cli.App) *cobra.Command {
 			}
 			return f.validateRun(cmd.Flags().Changed("local-nodes"), a)
 		},
-		RunE: func(cmd *cobra.Command, _ []string) error { return runSuite(cmd.Context(), a, f) },
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			if _, err := cli.StatedOutcomes(); err != nil {
+				return err
+			}
+			return runSuite(cmd.Context(), a, f)
+		},
 	}
 	f.register(cmd.Flags())
 	flags := cmd.Flags()

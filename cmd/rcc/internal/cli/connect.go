@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"slices"
 	"strconv"
 	"strings"
@@ -37,14 +36,10 @@ func (a *App) ClientOptions(command string, seeds []string) []kgo.Opt {
 		kgo.ClientID(a.clientID(command)),
 		kgo.DialTimeout(dialTimeout),
 		kgo.WithHooks(&a.quota, &a.timeouts, &a.advertised),
+		kgo.WithLogger(a.logger()),
 	}
 	if versions := a.maxVersions.Load(); versions != nil {
 		opts = append(opts, kgo.MaxVersions(versions))
-	}
-	if a.Verbose {
-		opts = append(opts, kgo.WithLogger(a.debugLogger()))
-	} else { // a consumer without a logger would repeat a command's own report of a leak
-		opts = append(opts, kgo.WithLogger(kgo.BasicLogger(io.Discard, kgo.LogLevelNone, nil)))
 	}
 	return append(opts, a.Config.Options()...)
 }

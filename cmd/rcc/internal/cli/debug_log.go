@@ -1,11 +1,20 @@
 package cli
 
 import (
+	"io"
 	"strings"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 )
+
+// logger is silent without -v. A consumer without a logger would repeat a command's own report of a leak.
+func (a *App) logger() kgo.Logger {
+	if a.Verbose {
+		return a.debugLogger()
+	}
+	return kgo.BasicLogger(io.Discard, kgo.LogLevelNone, nil)
+}
 
 // debugLogger returns the logger for -v. The clients log request names, addresses
 // and errors, but no credentials, properties or record contents.

@@ -238,7 +238,7 @@ func (s *backwardSearch) consume(fetched *leader.Fetched) error {
 	w := &s.window
 	s.lastStable = max(s.partition.LSO, fetched.LastStableOffset) // a response may have -1
 	s.highWatermark = max(s.partition.HW, fetched.HighWatermark)
-	batches, err := s.finder.scan(fetched, w.Next)
+	batches, err := s.finder.scan(s.partition, fetched, w.Next)
 	for _, b := range batches {
 		if decodeErr := w.add(b); decodeErr != nil {
 			err = decodeErr

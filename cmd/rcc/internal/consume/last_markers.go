@@ -12,6 +12,7 @@ import (
 	"example.com/readcommitted/cmd/rcc/internal/leader"
 	"example.com/readcommitted/internal/broker"
 	"example.com/readcommitted/internal/pass"
+	"example.com/readcommitted/internal/stated"
 )
 
 // This file gives --last the consumer's verdicts, so that it counts the records that the consumer will return.
@@ -63,7 +64,7 @@ func (r txnRole) endsTxn() bool {
 }
 
 // scan returns the valid batches that reach an offset, and the error of the one after them.
-func (f *lastFinder) scan(fetched *leader.Fetched, offset int64) (batches []searchedBatch, err error) {
+func (f *lastFinder) scan(p *leader.Partition, fetched *leader.Fetched, offset int64) (batches []searchedBatch, err error) {
 	// At read_uncommitted, the scan keeps the batches that a marker of a later response may commit.
 	result := new(pass.Scanner).Scan(pass.Options{Offset: offset, ReadUncommitted: true}, fetched.RecordBatches, nil)
 	var list []abortset.AbortedTransaction
@@ -92,6 +93,7 @@ func (f *lastFinder) scan(fetched *leader.Fetched, offset int64) (batches []sear
 			i, _ := slices.BinarySearch(firstOffsets[b.producer], b.LastOffset()+1)
 			b.listedFrom = firstOffsets[b.producer][i-1]
 		}
+		b.applyStated(p, f.spec.stated)
 		if len(result.Kept) > 0 && result.Kept[0].Last == b.LastOffset() {
 			b.kept = &result.Kept[0]
 			result.Kept = result.Kept[1:]
@@ -102,6 +104,15 @@ func (f *lastFinder) scan(fetched *leader.Fetched, offset int64) (batches []sear
 		}
 	}
 	return batches, result.Err
+}
+
+// applyStated takes a batch out of its transaction if an operator has stated the outcome, which no marker or list overrules.
+func (b *searchedBatch) applyStated(p *leader.Partition, outcomes []stated.Outcome) {
+	for _, o := range outcomes {
+		if b.kind == abortset.Transactional && o.Topic == p.Topic && o.Partition == p.Index && o.Covers(b.producer, b.BaseOffset(), b.LastOffset()) {
+			b.txnRole = txnRole{kind: abortset.Plain, producer: -1, listed: !o.Committed}
+		}
+	}
 }
 
 // txnOutcomes holds what the offsets from backwardSearch.hi on show of each producer's transaction below them.
@@ -254,7 +265,7 @@ func (s *backwardSearch) beginLookAhead(ctx context.Context, isolation int8) *le
 	cur := &leader.Cursor{Partition: new(*s.partition), Next: o.next, End: end, Size: minWindowBytes}
 	deadline := time.Now().Add(o.limit.time)
 	cur.Consume = func(fetched *leader.Fetched) error {
-		batches, err := s.finder.scan(fetched, cur.Next)
+		batches, err := s.finder.scan(s.partition, fetched, cur.Next)
 		o.append(batches)
 		o.limit.time = time.Until(deadline)
 		cur.Next = o.next

@@ -12,6 +12,7 @@ import (
 
 	"example.com/readcommitted/cmd/rcc/internal/cli"
 	"example.com/readcommitted/cmd/rcc/internal/leader"
+	"example.com/readcommitted/internal/stated"
 )
 
 // noEnd is the end offset of an unbounded range.
@@ -66,6 +67,7 @@ type readSpec struct {
 	last        int64              // 0 without --last; from is then the end
 	uncommitted bool
 	markerMode  markerMode
+	stated      []stated.Outcome
 }
 
 // markerMode says how long a transaction's records wait for its marker.

@@ -32,13 +32,16 @@ func printSummary(a *cli.App, r *reader) {
 		pos, ok := r.position(p)
 		unprinted := s.DeliveredRecords > p.printed // a write to stdout failed
 		summary := partitionSummary{printed: p.printed, overfetched: unprinted || r.fetchedPastEnd(p, pos), PartitionStats: s}
+		if p.hold != nil {
+			summary.held = 1
+		}
 		sum.add(summary)
 		foundNoRecord = foundNoRecord || p.printed == 0 && s.AbortedRecords+s.ControlBatches > 0
 		seen := p.printed + p.markers
 		if !summary.overfetched {
 			seen += s.AbortedRecords + s.ControlBatches
 		}
-		if seen == 0 && !r.outputFailed && len(r.partitions) > 1 {
+		if seen == 0 && p.hold == nil && !r.outputFailed && len(r.partitions) > 1 {
 			continue
 		}
 		line := p.name() + ": " + summary.String()
@@ -103,12 +106,14 @@ func formatOffset(offset int64) string {
 
 type partitionSummary struct {
 	printed     int64
-	overfetched bool // the statistics include data that was not printed
+	held        int64 // partitions
+	overfetched bool  // the statistics include data that was not printed
 	rcconsumer.PartitionStats
 }
 
 func (s *partitionSummary) add(o partitionSummary) {
 	s.printed += o.printed
+	s.held += o.held
 	s.overfetched = s.overfetched || o.overfetched
 	s.FetchedBytes += o.FetchedBytes
 	s.AbortedRecords += o.AbortedRecords
@@ -129,6 +134,9 @@ func (s partitionSummary) String() string {
 	}
 	if s.Anomalies > 0 {
 		parts = append(parts, fmt.Sprintf("%d ANOMALIES", s.Anomalies))
+	}
+	if s.held > 0 {
+		parts = append(parts, cli.Plural(s.held, "partition")+" HELD at a missing marker")
 	}
 	return strings.Join(parts, ", ")
 }

@@ -107,6 +107,9 @@ func NewCommand(a *cli.App) *cobra.Command {
 			if cmd.Flags().Changed("port") {
 				return &cli.UsageError{Err: errors.New("--port needs --serve")}
 			}
+			if _, err := cli.StatedOutcomes(); err != nil {
+				return err
+			}
 			return runDemo(cmd.Context(), a, o.keep)
 		},
 	}
