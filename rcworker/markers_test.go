@@ -92,3 +92,44 @@ func TestReplayEndsAtAHold(t *testing.T) {
 		})
 	}
 }
+
+// A transform outlasts the deletion of an input topic, unless that has stopped a partition. A hold changes neither.
+func TestTransformTellsAHoldFromARecreatedTopic(t *testing.T) {
+	log := []batchtest.Entry{batchtest.Data(0, 99), batchtest.Data(100, 100).Txn(7), batchtest.Data(101, 101).Txn(7).Epoch(1), batchtest.Commit(102, 7).Epoch(2)}
+	for name, test := range map[string]struct {
+		delay    time.Duration // of the first record before the hold
+		recreate bool
+	}{"at the hold": {}, "before the hold": {delay: 50 * time.Second}, "recreated": {recreate: true}} {
+		t.Run(name, func(t *testing.T) {
+			withBrokers(t, 2, 1, func(t *testing.T, f *fixture) {
+				f.createTopic(outputTopic, 1)
+				f.createTopic(otherTopic, 1)
+				require.NoError(t, f.Fake().MoveTopicPartition(topic, 0, 0)) // a forged log needs requests of its own
+				require.NoError(t, f.Fake().MoveTopicPartition(otherTopic, 0, 1))
+				f.ForgeLog(t, topic, nil, log...)
+				f.Produce(t, otherTopic, 0, batchOf("a"))
+				slowAtFirst := copyAfter(func(ctx context.Context, r *kgo.Record) error {
+					if r.Topic == topic && r.Offset == 0 {
+						return work(ctx, test.delay)
+					}
+					return nil
+				})
+				m := f.startTransform(rcworker.Config{Transform: slowAtFirst, Concurrency: 2, Order: rcworker.ByPartition, MaxUnfinished: rcworker.Limit{Records: 16}},
+					kgo.ConsumeTopics(topic, otherTopic), kgo.ConsumeResetOffset(kgo.NoResetOffset().AtStart()))
+				f.await("the hold", func() bool { return strings.Contains(m.log.String(), "a partition is held") })
+				f.await("the other topic", func() bool { return f.committedIn(otherTopic, 0) == 1 })
+
+				require.NoError(t, f.Fake().DeleteTopic(otherTopic))
+				if test.recreate {
+					f.createTopic(otherTopic, 1)
+					require.NoError(t, f.Fake().MoveTopicPartition(otherTopic, 0, 1))
+					require.ErrorContains(t, m.wait(), "deleted and recreated")
+					return
+				}
+				f.await("the poll error", func() bool { return strings.Contains(m.log.String(), "UNKNOWN_TOPIC_ID") })
+				f.awaitCommit(0, 100)
+				require.NoError(t, m.stop())
+			})
+		})
+	}
+}

@@ -9,6 +9,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"example.com/readcommitted/internal/broker"
 	"example.com/readcommitted/internal/progress"
 	"example.com/readcommitted/rcconsumer"
 	"example.com/readcommitted/rcworker/internal/tracker"
@@ -179,31 +180,15 @@ func (w *Worker) addLocked(fp *polledPartition) {
 }
 
 // outlasts reports whether Run goes on after a poll error. A transform drops the outputs of a deleted topic by itself.
+// But under kgo.NoResetOffset, a recreated topic stops its partitions.
 func (w *Worker) outlasts(err error) bool {
-	return !rcconsumer.NeedsAction(err) || (w.transactor != nil && isMissingTopic(err) && !w.hasStoppedPartition())
+	return !rcconsumer.NeedsAction(err) || (w.transactor != nil && isMissingTopic(err) && !errors.Is(err, broker.ErrRecreated))
 }
 
 func (w *Worker) newContextLocked(p *tracker.Partition) {
 	pc := w.contexts[p]
 	pc.ctx, pc.cancel = context.WithCancelCause(w.base)
 	w.contexts[p] = pc
-}
-
-// hasStoppedPartition is true after a topic was recreated under kgo.NoResetOffset, for example. One that is held at a
-// missing marker does not count.
-func (w *Worker) hasStoppedPartition() bool {
-	stopped := 0
-	for _, r := range w.consumer.Health().Details {
-		if r.Cause == rcconsumer.CauseStopped || r.Cause == rcconsumer.CauseNoMarker {
-			stopped += r.Count
-		}
-	}
-	for _, p := range w.consumer.Metrics().Partitions {
-		if p.Hold != nil {
-			stopped--
-		}
-	}
-	return stopped > 0
 }
 
 // listOf returns a partition in the form that the consumer takes.
