@@ -15,7 +15,7 @@ import (
 	"example.com/readcommitted/rcconsumer"
 )
 
-var holdOfPartition1 = &rcconsumer.AnomalyError{Anomaly: rcconsumer.Anomaly{
+var errHeld = &rcconsumer.AnomalyError{Anomaly: rcconsumer.Anomaly{
 	Kind: rcconsumer.AnomalyKindUndecidable, Topic: "orders", Partition: 1, Offset: 2, ProducerID: 7, Detail: "TrustAbortedList skips this check",
 }}
 
@@ -30,12 +30,12 @@ func (s *heldSource) PollRecords(ctx context.Context, limit int) kgo.Fetches {
 		return s.fakeSource.PollRecords(ctx, limit)
 	}
 	s.polled = true
-	return kgo.Fetches{{Topics: []kgo.FetchTopic{{Topic: "orders", Partitions: []kgo.FetchPartition{{Partition: 1, Err: holdOfPartition1}}}}}}
+	return kgo.Fetches{{Topics: []kgo.FetchTopic{{Topic: "orders", Partitions: []kgo.FetchPartition{{Partition: 1, Err: errHeld}}}}}}
 }
 
 func (s *heldSource) Position(topic string, partition int32) (rcconsumer.Position, bool) {
 	if partition == 1 {
-		return rcconsumer.Position{Next: 2, LastStableOffset: 9, HighWatermark: 9, Hold: holdOfPartition1}, true
+		return rcconsumer.Position{Next: 2, LastStableOffset: 9, HighWatermark: 9, Hold: errHeld}, true
 	}
 	return s.fakeSource.Position(topic, partition)
 }

@@ -25,7 +25,7 @@ partition, and looks up its outcome in __transaction_state. That needs the READ 
 on that topic. It prints the value of RCCONSUMER_OUTCOMES that lets a held consumer
 go on. The records still count as UNKNOWN, and the exit code is 4. If the history
 proves no outcome, count says why. A hanging transaction gets its outcome too, but
-no entry, and counts as OPEN; finding one needs the ACLs of rcc txn blocked.`
+no entry, and counts as OPEN; finding one needs the ACLs of rcc txn hanging.`
 
 // NewCountCommand returns the rcc count command.
 func NewCountCommand(a *cli.App) *cobra.Command {

@@ -65,6 +65,7 @@ func (lt *liveTopic) findOutcomes(ctx context.Context, topic string, unmarked []
 	err := lt.readHistory(ctx, history, slices.Compact(producerIDs))
 	for _, u := range unmarked {
 		result := history.Result(u.key(topic))
+		// The unread part may have the missing states.
 		if err != nil && (result.Doubt == txns.NoHistory || result.Doubt == txns.NotEnded) {
 			result.Doubt = txns.Doubt("cannot read " + cli.OneLine(err.Error()))
 		}

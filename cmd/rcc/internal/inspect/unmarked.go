@@ -155,6 +155,7 @@ func (r *countReport) describe(u *unmarkedTxn) []string {
 		lines = append(lines, fmt.Sprintf("  other clients follow the producer's next marker: %s at offset %d", m.Type, m.Offset))
 	}
 
+	// Other outcomes need no audit: committed offsets without a marker hang, or take the next outcome, and skip no input.
 	if u.Outcome == segment.Aborted.String() && r.Topic != leader.OffsetsTopic {
 		lines = append(lines, "  if the producer commits offsets, those may lack their marker too, and its input is then skipped; run:",
 			"    rcc check audit "+leader.OffsetsTopic+" "+strings.Join(r.connection, " "))
