@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"regexp"
-	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -25,7 +24,7 @@ type offsetsTxn struct {
 
 func newOffsetsTxn(t *testing.T, c *kafkatest.Cluster) *offsetsTxn {
 	o := &offsetsTxn{
-		unwritten: newUnwritten(t, c, &kafkatest.LeaderlessTxn{Topic: c.Topic(t, kafkatest.TopicConfig{Partitions: 2, Replication: 3})}),
+		unwritten: newUnwritten(t, c, &kafkatest.UnmarkedTxn{Topic: c.Topic(t, kafkatest.TopicConfig{Partitions: 2, Replication: 3})}),
 		id:        kafkatest.Name(t),
 		out:       c.Topic(t, kafkatest.TopicConfig{Replication: 3}),
 	}
@@ -73,17 +72,15 @@ func (o *offsetsTxn) moveGroup(offset string) {
 
 // endHanging follows the guide for the producer's hanging transaction, whose pending offset is 2, and returns its outcome.
 func (o *offsetsTxn) endHanging() (outcome string) {
-	entry := regexp.MustCompile(fmt.Sprintf(`producer %d, epoch (\d+).*\n +__consumer_offsets/0: first offset (\d+), LSO (\d+), (\d+) held back`, o.producer.ID()))
-	blocked := entry.FindStringSubmatch(o.rcc(cli.ExitFindings, "txn blocked __consumer_offsets"))
-	require.NotNil(o.t, blocked, o.output)
-	epoch, first, lso, heldBack := blocked[1], blocked[2], blocked[3], blocked[4]
+	require.Equal(o.t, cli.ExitUndecided, o.run("rcc count", "orders", "__consumer_offsets"), "another transaction there has ended without a marker")
+	entry := regexp.MustCompile(fmt.Sprintf(`__consumer_offsets/0, offsets (\d+) to (\d+): hanging, outcome (\w+)\n  producer %d,`, o.producer.ID()))
+	hanging := entry.FindStringSubmatch(o.output)
+	require.NotNil(o.t, hanging, o.output)
+	first, last, outcome := hanging[1], hanging[2], hanging[3]
+	require.NotContains(o.t, o.output, fmt.Sprintf(":%d=", o.producer.ID()), "no entry moves an LSO")
 
-	require.Zero(o.t, o.follow("> history.txt"))
-	require.Zero(o.t, o.follow("unmarked.json", "orders/0 first=0 last=0 producer=7 epoch=0",
-		fmt.Sprintf("__consumer_offsets/0 first=%s last=$((%s + %s - 1)) producer=%d epoch=%s", first, lso, heldBack, o.producer.ID(), epoch)))
-	outcome = strings.TrimSpace(o.output)
-
-	require.Zero(o.t, o.follow("OffsetsMessageFormatter", "first=7 producer=7", fmt.Sprint("first=", first, " producer=", o.producer.ID())))
+	require.Zero(o.t, o.follow("> unmarked.json", guideNumbers, fmt.Sprintf("__consumer_offsets/0 first=%s last=%s producer=%d", first, last, o.producer.ID())))
+	require.Zero(o.t, o.follow("OffsetsMessageFormatter"))
 	require.Equal(o.t, fmt.Sprintf("[%q,0,2]\n", o.topic), o.output)
 	o.rcc(cli.ExitOK, "txn abort --yes __consumer_offsets/0@"+first)
 	if outcome == "committed" {
