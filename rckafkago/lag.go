@@ -22,7 +22,7 @@ var errUndecided = errors.New("the next message is not known")
 //
 // If the last message ends its response below that offset, Lag waits until it finds the next one
 // or the end. It returns an upper bound instead if a FetchMessage is in progress or would return
-// an error, or after 40 seconds without progress.
+// an error, at a missing transaction marker, or after 40 seconds without progress.
 func (r *Reader) Lag() int64 {
 	if r.cursor == nil {
 		return -1
@@ -93,8 +93,8 @@ func (r *Reader) lagBound(end int64) int64 {
 	return max(0, end-max(0, offset, pos.Next))
 }
 
-// searchNext polls until it has the result of the next FetchMessage, or no message remains below
-// end. Unless end is current, it also stops at an earlier last stable offset.
+// searchNext polls until it has the result of the next FetchMessage, the partition is held, or no message remains
+// below end. Unless end is current, it also stops at an earlier last stable offset.
 func (r *Reader) searchNext(ctx context.Context, end int64, current bool) error {
 	select {
 	case r.cursor.searching <- struct{}{}:
@@ -110,7 +110,7 @@ func (r *Reader) searchNext(ctx context.Context, end int64, current bool) error 
 			r.cursor.start(r)
 			r.cursor.addPeeked(r.pollLocked(noWait))
 		}
-		decided := len(r.cursor.peeked) > 0 || r.lagBound(end) == 0 || !current && r.position().CaughtUp()
+		decided := len(r.cursor.peeked) > 0 || r.lagBound(end) == 0 || !current && r.position().CaughtUp() || r.position().Hold != nil
 		if decided {
 			r.polling.unlock()
 			return nil

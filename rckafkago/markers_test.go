@@ -7,6 +7,7 @@ import (
 
 	"github.com/segmentio/kafka-go"
 	"github.com/stretchr/testify/require"
+	"github.com/twmb/franz-go/pkg/kgo"
 
 	"example.com/readcommitted/internal/testkit/batchtest"
 	"example.com/readcommitted/rcconsumer"
@@ -49,4 +50,33 @@ func TestRequireMarkersKeepsTheLagWhileABatchWaits(t *testing.T) {
 		require.Equal(t, []int64{2}, f.readWhile(member, func() bool { return member.Stats().Lag > 0 }))
 		require.EqualValues(t, 4, r.Offset())
 	})
+}
+
+// No response can change the result, so these calls must not wait for one.
+func TestLagAndOffsetReturnAtAHold(t *testing.T) {
+	log := []batchtest.Entry{batchtest.Data(0, 0), batchtest.Data(1, 1).Txn(7), batchtest.Data(2, 2).Txn(7).Epoch(1), batchtest.Commit(3, 7).Epoch(2)}
+	for name, test := range map[string]struct {
+		log  []batchtest.Entry
+		opts []kgo.Opt
+	}{"an unwritten marker": {log: log}, "no marker": {log: log[:2], opts: []kgo.Opt{rcconsumer.RequireMarkers()}}} {
+		t.Run(name, func(t *testing.T) {
+			withFixture(t, func(t *testing.T, f *fixture) {
+				f.ForgeLog(t, f.topic, nil, test.log...)
+				r, member := f.reader(kafka.ReaderConfig{}, test.opts...), f.reader(kafka.ReaderConfig{GroupID: f.group}, test.opts...)
+				f.fetch(member, 0)
+				f.fetch(r, 0)
+				want := int64(len(test.log) - 1)
+				for range 2 { // before and after any error
+					began := time.Now()
+					require.EqualValues(t, 1, r.Offset())
+					lag, err := r.ReadLag(f.within(time.Minute))
+					require.NoError(t, err)
+					require.Equal(t, []int64{want, want, want}, []int64{lag, r.Stats().Lag, member.Stats().Lag})
+					require.Positive(t, r.Lag())
+					require.Less(t, time.Since(began), 3*time.Second)
+					require.Error(t, f.fetchError(r))
+				}
+			})
+		})
+	}
 }

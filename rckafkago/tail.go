@@ -75,7 +75,7 @@ func (w *tailWatch) reset() {
 	w.awaited = nil
 }
 
-// awaitTails waits until FetchMessage would return at once, or every partition is done. It returns
+// awaitTails waits until FetchMessage would return at once, or every partition is done or held. It returns
 // the lags of that moment. It does not wait while a FetchMessage is in progress.
 func (r *Reader) awaitTails(done func(rcconsumer.Position) bool) []rcconsumer.PartitionLag {
 	began := time.Now()
@@ -84,7 +84,7 @@ func (r *Reader) awaitTails(done func(rcconsumer.Position) bool) []rcconsumer.Pa
 		if r.hasResult() || r.fetches.Load() > 0 {
 			return lags
 		}
-		awaited := slices.DeleteFunc(slices.Clone(lags), func(l rcconsumer.PartitionLag) bool { return checked && done(l.Position) })
+		awaited := slices.DeleteFunc(slices.Clone(lags), func(l rcconsumer.PartitionLag) bool { return checked && (done(l.Position) || l.Hold != nil) })
 		if r.monitor.dueError() != nil || !r.tails.mayMove(awaited, &r.monitor.failing, r.monitor.clock.now()) {
 			if len(awaited) > 0 {
 				r.tails.unseen.Store(true)
