@@ -47,27 +47,38 @@ func (c *Cluster) ForgeLog(
 			return nil, nil, false
 		}
 		offset := req.Topics[0].Partitions[0].FetchOffset
+		respond := func() kmsg.Response {
+			served := current()
+			part := served.Partition(aborted)
+			part.RecordBatches = nil
+			if i := slices.IndexFunc(served, func(e batchtest.Entry) bool { return batchtest.Log{e}.End() > offset }); i >= 0 {
+				part.RecordBatches = served[i].Bytes()
+			}
+			return &kmsg.FetchResponse{Version: req.Version, Topics: []kmsg.FetchResponseTopic{
+				{Topic: topic, TopicID: id, Partitions: []kmsg.FetchResponseTopicPartition{*part}},
+			}}
+		}
 		if offset >= current().End() && req.MinBytes > 0 {
-			fake.SleepControl(func() {
-				select {
-				case <-time.After(time.Duration(min(req.MaxWaitMillis, 100)) * time.Millisecond):
-				case <-t.Context().Done():
-				}
-			})
+			return lateResponse{req.ResponseKind(), time.Duration(min(req.MaxWaitMillis, 100)) * time.Millisecond, respond}, nil, true
 		}
-		served := current()
-		part := served.Partition(aborted)
-		part.RecordBatches = nil
-		if i := slices.IndexFunc(served, func(e batchtest.Entry) bool { return batchtest.Log{e}.End() > offset }); i >= 0 {
-			part.RecordBatches = served[i].Bytes()
-		}
-		return &kmsg.FetchResponse{Version: req.Version, Topics: []kmsg.FetchResponseTopic{
-			{Topic: topic, TopicID: id, Partitions: []kmsg.FetchResponseTopicPartition{*part}},
-		}}, nil, true
+		return respond(), nil, true
 	})
 	return func(more ...batchtest.Entry) {
 		mu.Lock()
 		defer mu.Unlock()
 		log = slices.Concat(log, more)
 	}
+}
+
+// lateResponse delays only its connection, because kfake encodes it on that connection's goroutine. SleepControl can
+// deadlock if it wakes while the cluster closes.
+type lateResponse struct {
+	kmsg.Response
+	delay   time.Duration
+	respond func() kmsg.Response
+}
+
+func (r lateResponse) AppendTo(dst []byte) []byte {
+	time.Sleep(r.delay)
+	return r.respond().AppendTo(dst)
 }
