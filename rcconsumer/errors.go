@@ -12,7 +12,12 @@ import (
 	"example.com/readcommitted/internal/pass"
 	"example.com/readcommitted/rcconsumer/internal/monitor"
 	"example.com/readcommitted/rcconsumer/internal/partition"
+	"example.com/readcommitted/rcconsumer/internal/txncommit"
 )
+
+// ErrTopicRecreated means that an offset belongs to a topic that was deleted and created again. It wraps
+// kerr.UnknownTopicID. A poll returns it only under kgo.NoResetOffset, and the partition then stops until SetOffsets.
+var ErrTopicRecreated = txncommit.ErrRecreated
 
 // BatchError reports a batch that is corrupt, has an unsupported format or
 // codec, or decompresses to more than kgo.MaxDecompressBatchBytes. Polls return

@@ -9,7 +9,6 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"example.com/readcommitted/internal/broker"
 	"example.com/readcommitted/internal/progress"
 	"example.com/readcommitted/rcconsumer"
 	"example.com/readcommitted/rcworker/internal/tracker"
@@ -182,7 +181,7 @@ func (w *Worker) addLocked(fp *polledPartition) {
 // outlasts reports whether Run goes on after a poll error. A transform drops the outputs of a deleted topic by itself.
 // But under kgo.NoResetOffset, a recreated topic stops its partitions.
 func (w *Worker) outlasts(err error) bool {
-	return !rcconsumer.NeedsAction(err) || (w.transactor != nil && isMissingTopic(err) && !errors.Is(err, broker.ErrRecreated))
+	return !rcconsumer.NeedsAction(err) || (w.transactor != nil && isMissingTopic(err) && !errors.Is(err, rcconsumer.ErrTopicRecreated))
 }
 
 func (w *Worker) newContextLocked(p *tracker.Partition) {

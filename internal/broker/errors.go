@@ -16,10 +16,6 @@ import (
 // ErrOmitted is retriable, because a broker may omit a partition that it has just lost.
 var ErrOmitted = errors.New("missing from the response")
 
-// ErrRecreated means that offsets belong to a topic that no longer exists. A poll returns it only for a partition
-// that has stopped.
-var ErrRecreated = fmt.Errorf("topic was deleted and recreated: %w", kerr.UnknownTopicID)
-
 // UnexplainedErrorTime is how long a command repeats a Fetch after UNKNOWN_SERVER_ERROR. That error is not
 // retriable, but some brokers return it once while a partition moves.
 const UnexplainedErrorTime = 10 * time.Second

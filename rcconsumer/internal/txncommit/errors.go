@@ -7,7 +7,6 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
-	"example.com/readcommitted/internal/broker"
 	"example.com/readcommitted/rcconsumer/internal/monitor"
 )
 
@@ -17,7 +16,7 @@ var (
 	// ErrOutcomeUnknown means that a commit may have taken effect.
 	ErrOutcomeUnknown = errors.New("the outcome of the transaction is unknown")
 	// ErrRecreated means that offsets belong to a topic that no longer exists.
-	ErrRecreated = broker.ErrRecreated
+	ErrRecreated = fmt.Errorf("topic was deleted and recreated: %w", kerr.UnknownTopicID)
 	// ErrDeleted means that offsets belong to a topic that was deleted. It wraps the errors of
 	// commits by name and by ID.
 	ErrDeleted = fmt.Errorf("topic was deleted: %w (%w)", kerr.UnknownTopicOrPartition, kerr.UnknownTopicID)
