@@ -171,7 +171,9 @@ func TestStatedOutcomeDecidesOnlyItsTransaction(t *testing.T) {
 							stub.Aborted = batchtest.Aborted(1, 0)
 						}
 					})
-					want = slices.DeleteFunc(want, func(o int64) bool { return o < start || (o <= 4 && o%2 == 0 && !committed) || (o == 6 && !nextCommitted) })
+					want = slices.DeleteFunc(want, func(o int64) bool {
+						return o < start || (o <= 4 && o%2 == 0 && !committed) || (o == 6 && !nextCommitted)
+					})
 
 					var warnings rctest.WarningLog
 					c := env.Consumer(append(opts, rctest.StartAt(start), kgo.WithLogger(&warnings), rcconsumer.OnAnomalyDo(rcconsumer.AnomalyFail))...)

@@ -136,7 +136,8 @@ func (r *throttledReader) run() {
 		if err == nil && offset <= last {
 			err = fmt.Errorf("offset %d follows %d", offset, last)
 		}
-		if r.err = err; err != nil {
+		r.err = err
+		if err != nil {
 			break
 		}
 		last = offset

@@ -91,7 +91,8 @@ func (p *State) holdLocked() (at int64, err error) {
 		return 0, nil
 	}
 	u := pass.Undecidable{Reason: "the log ends without that marker, although the batch is below the last stable offset"}
-	u.BaseOffset, u.ProducerID = m.Offset, m.ProducerID
+	u.BaseOffset = m.Offset
+	u.ProducerID = m.ProducerID
 	return p.cursor.Decided(), p.env.Errors.Anomaly(p.undecidableAnomaly(&u, p.sourceLocked()))
 }
 
