@@ -162,6 +162,64 @@ func TestTimeThatTheApplicationCausesDoesNotCount(t *testing.T) {
 	}
 }
 
+// The look-ahead fails once. The next one needs the only slot, which the application keeps for 10 s at a time.
+func TestSlowApplicationUsesUpNoWaitAfterAFailedLookAhead(t *testing.T) {
+	rctest.WithEnv(t, 1, 2, func(t *testing.T, env *rctest.Env) {
+		stub := env.Stub(0, recordOf(0, 7), batchtest.Data(1, 1), recordOf(2, 8), batchtest.Abort(3, 7))
+		env.Stub(1, rctest.BatchesOf(10, 1, 500_000, batchtest.None)...)
+		env.Update(func() {
+			stub.LSO = 2
+			stub.Handler = failTimes(1, kerr.KafkaStorageError, func(f rctest.PartitionFetch) bool { return f.Isolation == 0 })
+		})
+		c := env.Consumer(rctest.FirstPartitions(2), kgo.MaxConcurrentFetches(1))
+		for got := 0; got < 11; env.Sleep(10 * time.Second) {
+			for _, r := range rctest.Poll(c, time.Minute).Records() {
+				require.False(t, r.Partition == 0 && r.Offset == 0, "the record is aborted")
+				got++
+			}
+		}
+	})
+}
+
+// failTimes returns a handler that fails the first n matching requests.
+func failTimes(n int, code *kerr.Error, matches func(rctest.PartitionFetch) bool) func(rctest.PartitionFetch) *kmsg.FetchResponseTopicPartition {
+	return func(f rctest.PartitionFetch) *kmsg.FetchResponseTopicPartition {
+		if n == 0 || !matches(f) {
+			return nil
+		}
+		n--
+		return rctest.ErrorPartition(code)
+	}
+}
+
+func TestBriefErrorEndsNoWait(t *testing.T) {
+	for code, times := range map[*kerr.Error]int{kerr.UnknownServerError: 3, kerr.OffsetOutOfRange: 1} {
+		t.Run(code.Message, func(t *testing.T) {
+			rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
+				stub := env.Stub(0, longTxn(30, 100_000, batchtest.Abort)...)
+				env.Update(func() {
+					stub.Handler = failTimes(times, code, func(f rctest.PartitionFetch) bool { return f.Offset >= 20 })
+				})
+				require.Equal(t, []int64{31}, rctest.ReadIgnoringErrors(t, env.Consumer(rctest.StartAt(0)), 1))
+			})
+		})
+	}
+}
+
+func TestIdleBrokerWithTheOnlySlotStopsNoTimer(t *testing.T) {
+	rctest.WithEnv(t, 2, 2, func(t *testing.T, env *rctest.Env) {
+		for p := range int32(2) {
+			env.MoveTopicPartition(rctest.Topic, p, p)
+		}
+		stub := env.Stub(0, longTxn(100, 100, batchtest.Commit)...)
+		env.Stub(1)
+		env.Update(func() { stub.MaxBatches = 1 })
+		c := env.Consumer(rctest.FirstPartitions(2), oneBatchFirst, kgo.MaxConcurrentFetches(1))
+		require.NotZero(t, rctest.Poll(c, time.Minute).NumRecords())
+		require.Less(t, env.Elapsed(), justAfterLimit+time.Second)
+	})
+}
+
 // Only one list has the transaction, whose marker comes after the limit.
 func TestAnyListDropsAllBatchesOfAWaitingTransaction(t *testing.T) {
 	for name, test := range map[string]struct {
@@ -548,6 +606,44 @@ func TestNothingRepeatsAWaitWithoutEnd(t *testing.T) {
 			})
 		})
 	}
+}
+
+// Each read finds the marker after 3 s.
+func TestReplaysDoNotAddUpTheirWaits(t *testing.T) {
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
+		slowly(env, batchtest.Log{recordOf(3, 7), recordOf(4, 7), recordOf(5, 7), batchtest.Abort(6, 7), batchtest.Data(7, 7)})
+		c := env.Consumer(rctest.StartAt(3), oneBatchFirst)
+		for range 4 {
+			require.Equal(t, []int64{7}, rctest.ReadOffsets(t, c, 1))
+			reassign(c)
+		}
+	})
+}
+
+// The lists decide each transaction, so the wait would remember them all.
+func TestEndedAssignmentsLeaveTheirRoomToLaterWaits(t *testing.T) {
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
+		stubAPIVersions(env, nil)
+		var log batchtest.Log
+		for offset := range int64(250) {
+			log = append(log, recordOf(3+offset, offset))
+		}
+		env.Stub(0, log...)
+		c := env.Consumer(rctest.StartAt(3), rcconsumer.BufferBytes(1<<20))
+		for range 60 {
+			rctest.Read(t, c, len(log))
+			reassign(c)
+		}
+		rctest.Read(t, c, len(log))
+		before := c.Stats()[rctest.Topic][0].FetchedBytes
+
+		long := longTxn(260, 1000, batchtest.Commit)[3:]
+		stub := env.Stub(0, long...)
+		env.Update(func() { stub.MaxBatches = 10 })
+		reassign(c)
+		rctest.Read(t, c, len(long)-1)
+		require.Less(t, c.Stats()[rctest.Topic][0].FetchedBytes, before+400_000)
+	})
 }
 
 func reassign(c *rcconsumer.Consumer) {

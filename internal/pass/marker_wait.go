@@ -151,6 +151,14 @@ func (w *MarkerWait) Stalled() bool { return w.Pending() && w.decidedLittle }
 // LooksAhead reports whether the next request must be at read_uncommitted. It is false for nil.
 func (w *MarkerWait) LooksAhead() bool { return w != nil && w.state == lookingAhead }
 
+// WantsLookAhead reports whether a batch waits, and only a request at read_uncommitted can find its marker now.
+func (w *MarkerWait) WantsLookAhead() bool {
+	if !w.Pending() || w.in.NoLookAhead || w.hasStableRecords(w.FetchOffset(0)) {
+		return false
+	}
+	return w.limit == nil || w.mayLookAhead(w.await(&w.head))
+}
+
 // FetchOffset returns the offset of the next request, given the end of the decided batches.
 func (w *MarkerWait) FetchOffset(decided int64) int64 {
 	switch w.state {

@@ -9,6 +9,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"example.com/readcommitted/internal/broker"
+	"example.com/readcommitted/internal/pass"
 	"example.com/readcommitted/rcconsumer/internal/backoff"
 	"example.com/readcommitted/rcconsumer/internal/cursor"
 	"example.com/readcommitted/rcconsumer/internal/fetchsched"
@@ -72,10 +73,21 @@ func (p *State) failLocked(err error) {
 	p.queueErrorLocked(err)
 }
 
-// stuckBehindUndecidedLocked reports whether the fetch offset has failed before, and follows undecided
-// batches. The lists then decide those, because no response may ever do so.
-func (p *State) stuckBehindUndecidedLocked() bool {
-	return p.retry.stuckCount > 0 && p.retry.stuckOffset == p.cursor.Offset() && p.giveUpWaitLocked()
+// stuckLocked reports whether the fetch offset has failed before.
+func (p *State) stuckLocked() bool {
+	return p.retry.stuckCount > 0 && p.retry.stuckOffset == p.cursor.Offset()
+}
+
+// blocksWaitLocked reports whether an error code shows that no response will get beyond the fetch offset.
+func (p *State) blocksWaitLocked(err error) bool {
+	switch {
+	case errors.Is(err, kerr.TopicAuthorizationFailed): // it says nothing about the log
+		return false
+	case errors.Is(err, kerr.CorruptMessage):
+		return p.stuckLocked()
+	default: // it may pass, and the marker may be in the next response
+		return p.stuckLocked() && time.Since(p.failures.fetch.Load().Since) > pass.MaxWaitTime
+	}
 }
 
 // retryLocked backs off after a retriable error. A new leader cancels the backoff.
@@ -119,7 +131,7 @@ const noProgressThreshold = 3
 // handleNoProgressLocked handles a response with data but no complete batch at
 // or after the fetch offset.
 func (p *State) handleNoProgressLocked(size int) {
-	if p.stuckBehindUndecidedLocked() {
+	if p.stuckLocked() && p.giveUpWaitLocked() {
 		return
 	}
 	err := p.noProgressError(size)
@@ -188,9 +200,7 @@ func (p *State) handleLeaderErrorLocked(err error) {
 	case !kerr.IsRetriable(err), errors.Is(err, kerr.CorruptMessage):
 		// CORRUPT_MESSAGE is retriable, but means that the broker cannot read its
 		// log. Silent retries would look like an unexplained stall.
-		// A missing ACL says nothing about the log, so it is no reason to trust the aborted transactions, which
-		// could leak records.
-		if errors.Is(err, kerr.TopicAuthorizationFailed) || !p.stuckBehindUndecidedLocked() {
+		if !p.blocksWaitLocked(err) || !p.giveUpWaitLocked() {
 			p.failLocked(p.wrapFetchError(err))
 		}
 		return

@@ -255,6 +255,5 @@ func (p *State) Stop() {
 
 func (p *State) stopLocked() {
 	p.clearBufferLocked()
-	p.cursor.ForgetOutcomes()
-	p.cursor.Stop()
+	p.cursor.End()
 }

@@ -47,7 +47,7 @@ func (p *State) Tick(elapsed time.Duration) (waits bool) {
 // slow handler would have the lists decide a transaction whose marker is one response away.
 func (p *State) waitTimeRunsLocked() bool {
 	end := p.pos.LastStableOffset
-	if p.cursor.Wait().LooksAhead() {
+	if p.cursor.Wait().WantsLookAhead() {
 		end = p.pos.HighWatermark
 	}
 	switch {
@@ -55,10 +55,10 @@ func (p *State) waitTimeRunsLocked() bool {
 		return false
 	case !p.cursor.ExpectsData(end), p.failures.fetch.Active(), p.fetcher == nil:
 		return true // room would not help
-	case p.readsAheadLocked():
-		return p.env.Budget.InDemand()
+	case p.env.Budget.InDemand(): // another broker's long poll may have the only slot
+		return true
 	default:
-		return p.hasRoomLocked() && !p.fetcher.OutOfRoom()
+		return !p.readsAheadLocked() && p.hasRoomLocked() && !p.fetcher.OutOfRoom()
 	}
 }
 
