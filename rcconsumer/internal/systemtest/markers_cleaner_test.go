@@ -200,8 +200,9 @@ type cleanerReaders struct {
 	stopping atomic.Bool
 	wg       sync.WaitGroup
 
-	mu    sync.Mutex
-	reads []completedRead
+	mu        sync.Mutex
+	reads     []completedRead
+	anomalies []rcconsumer.Anomaly
 }
 
 // heldReader has received the batches below fetchOffset. Those from its position on wait for a marker.
@@ -212,10 +213,9 @@ type heldReader struct {
 
 // completedRead is a read from offset 0 up to end.
 type completedRead struct {
-	records   []rctest.LogRecord
-	end       int64
-	anomalies int64
-	err       error
+	records []rctest.LogRecord
+	end     int64
+	err     error
 }
 
 func newCleanerReaders(t *testing.T, l *expectedLog, opts ...kgo.Opt) *cleanerReaders {
@@ -226,8 +226,15 @@ func newCleanerReaders(t *testing.T, l *expectedLog, opts ...kgo.Opt) *cleanerRe
 
 func (rs *cleanerReaders) newConsumer(t *testing.T, limits []kgo.Opt, opts ...kgo.Opt) *rcconsumer.Consumer {
 	return rctest.NewConsumer(t, rs.l.c, slices.Concat(rs.opts, limits, opts, []kgo.Opt{
-		kgo.WithLogger(&rs.warnings), consumeFrom(rs.l.topic, 0, rctest.Exactly(0)), kgo.FetchMaxWait(100 * time.Millisecond),
+		kgo.WithLogger(&rs.warnings), rcconsumer.WithHooks(rs),
+		consumeFrom(rs.l.topic, 0, rctest.Exactly(0)), kgo.FetchMaxWait(100 * time.Millisecond),
 	})...)
+}
+
+func (rs *cleanerReaders) OnAnomaly(a rcconsumer.Anomaly) {
+	rs.mu.Lock()
+	defer rs.mu.Unlock()
+	rs.anomalies = append(rs.anomalies, a)
 }
 
 // startHeld starts a reader that stands still until release: the network holds its nth Fetch, or it pauses during that.
@@ -299,7 +306,6 @@ func (rs *cleanerReaders) read(ctx context.Context, c *rcconsumer.Consumer) (ok 
 		read.end = pos.Next
 		read.err = fetches.Err()
 	}
-	read.anomalies = c.Stats()[rs.l.topic][0].Anomalies
 	rs.mu.Lock()
 	defer rs.mu.Unlock()
 	rs.reads = append(rs.reads, read)
@@ -354,9 +360,9 @@ func (rs *cleanerReaders) verify(t *testing.T) {
 		require.Zero(t, firstMissing(read.records, committed), "aborted, repeated or out of order")
 		due := slices.DeleteFunc(slices.Clone(survivors), func(r rctest.LogRecord) bool { return r.Offset >= read.end })
 		require.Zero(t, firstMissing(due, read.records), "skipped")
-		require.Zero(t, read.anomalies)
 		returned += len(read.records)
 	}
+	require.Empty(t, rs.anomalies)
 	require.Zero(t, rs.warnings.Load(), "warnings of a missing marker in a healthy log")
 	t.Logf("%d reads returned %d records; %d of %d committed records survive", len(rs.reads), returned, len(survivors), len(committed))
 }
