@@ -1,0 +1,131 @@
+// Timed reads a number of records from the start of a topic, for the benchmarks of markers, and prints a JSON report.
+// It imports only released packages, so that it builds against an earlier release too.
+package main
+
+import (
+	"context"
+	"encoding/json"
+	"flag"
+	"log"
+	"net"
+	"os"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/segmentio/kafka-go"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"example.com/readcommitted/rcconsumer"
+	"example.com/readcommitted/rckafkago"
+)
+
+// meter counts the traffic and the records of a client.
+type meter struct {
+	received, fetches atomic.Int64
+	records           int
+	tails             bool
+	ages              []time.Duration // only while tailing
+}
+
+func (m *meter) OnBrokerWrite(_ kgo.BrokerMetadata, key int16, _ int, _, _ time.Duration, _ error) {
+	if key == kmsg.Fetch.Int16() {
+		m.fetches.Add(1)
+	}
+}
+
+type countedConn struct {
+	net.Conn
+	meter *meter
+}
+
+func (c countedConn) Read(p []byte) (int, error) {
+	n, err := c.Conn.Read(p)
+	c.meter.received.Add(int64(n))
+	return n, err
+}
+
+func (m *meter) dial(ctx context.Context, network, address string) (net.Conn, error) {
+	conn, err := new(net.Dialer).DialContext(ctx, network, address)
+	if err != nil {
+		return nil, err
+	}
+	return countedConn{conn, m}, nil
+}
+
+func (m *meter) add(written time.Time) {
+	m.records++
+	if m.tails {
+		m.ages = append(m.ages, time.Since(written))
+	}
+}
+
+type poller interface {
+	PollFetches(context.Context) kgo.Fetches
+}
+
+func (m *meter) poll(client poller, records int) (err error) {
+	for m.records < records && err == nil {
+		fetches := client.PollFetches(context.Background())
+		fetches.EachRecord(func(r *kgo.Record) { m.add(r.Timestamp) })
+		err = fetches.Err()
+	}
+	return err
+}
+
+func (m *meter) read(client, broker, topic, clientID string, records int) error {
+	shared := []kgo.Opt{kgo.ClientID(clientID), kgo.Dialer(m.dial), kgo.WithHooks(m)}
+	opts := append(slices.Clone(shared), kgo.SeedBrokers(broker), kgo.ConsumeTopics(topic), kgo.FetchIsolationLevel(kgo.ReadCommitted()))
+	switch client {
+	case "kgo":
+		c, err := kgo.NewClient(opts...)
+		if err != nil {
+			return err
+		}
+		return m.poll(c, records)
+	case "rckafkago":
+		config := kafka.ReaderConfig{Brokers: []string{broker}, Topic: topic, GroupID: clientID, CommitInterval: time.Second, MaxBytes: 10e6}
+		reader, err := rckafkago.NewReaderWithOptions(config, shared...)
+		for err == nil && m.records < records {
+			var message kafka.Message
+			message, err = reader.ReadMessage(context.Background())
+			m.add(message.Time)
+		}
+		return err
+	case "required":
+		opts = append(opts, rcconsumer.RequireMarkers())
+	}
+	c, err := rcconsumer.New(opts...)
+	if err != nil {
+		return err
+	}
+	return m.poll(c, records)
+}
+
+func main() {
+	var m meter
+	client := flag.String("client", "rc", "kgo, rc, required or rckafkago")
+	broker := flag.String("broker", "", "a seed address")
+	topic := flag.String("topic", "", "the topic")
+	clientID := flag.String("id", "timed", "the client ID, and any group")
+	records := flag.Int("records", 0, "how many to read")
+	flag.BoolVar(&m.tails, "ages", false, "report the ages of the records")
+	flag.Parse()
+
+	if err := m.read(*client, *broker, *topic, *clientID, *records); err != nil {
+		log.Fatal(err)
+	}
+	if m.records != *records {
+		log.Fatalf("got %d records, not %d", m.records, *records)
+	}
+	report := map[string]float64{"MB": float64(m.received.Load()) / 1e6, "fetches": float64(m.fetches.Load())}
+	if m.tails {
+		slices.Sort(m.ages)
+		report["p50-ms"] = m.ages[len(m.ages)/2].Seconds() * 1000
+		report["p99-ms"] = m.ages[len(m.ages)*99/100].Seconds() * 1000
+	}
+	if err := json.NewEncoder(os.Stdout).Encode(report); err != nil {
+		log.Fatal(err)
+	}
+}

@@ -1,0 +1,136 @@
+package bench
+
+import (
+	"encoding/json"
+	"flag"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"example.com/readcommitted/bench/internal/delay"
+	"example.com/readcommitted/bench/internal/stats"
+	"example.com/readcommitted/internal/testkit/kafkatest"
+)
+
+// The benchmarks of markers run each client in a process, so that it has a CPU time of its own.
+
+var control = flag.String("control", "", "a checkout of another commit, which the benchmarks of markers measure too")
+
+// timedClient is a way to read a topic. kgo is the first of each list.
+type timedClient struct {
+	name    string
+	program string
+	kind    string // the value of clients/timed's -client, or "rcc"
+}
+
+// timedClients returns kgo and the given kinds, each followed by the control's.
+func timedClients(b *testing.B, kinds ...string) []timedClient {
+	source, err := filepath.Abs("clients/timed/main.go")
+	require.NoError(b, err)
+	build := func(root, kind string) string {
+		program := filepath.Join(b.TempDir(), kind)
+		args := []string{"-C", filepath.Join(root, "bench"), "build", "-o", program, source}
+		if kind == "rcc" {
+			args = []string{"-C", root, "build", "-o", program, "./cmd/rcc"}
+		}
+		output, err := exec.CommandContext(b.Context(), "go", args...).CombinedOutput()
+		require.NoError(b, err, "%s", output)
+		return program
+	}
+
+	clients := []timedClient{{"kgo", build("..", "kgo"), "kgo"}}
+	for _, kind := range kinds {
+		clients = append(clients, timedClient{kind, build("..", kind), kind})
+		if *control != "" && kind != "required" {
+			clients = append(clients, timedClient{"control-" + kind, build(*control, kind), kind})
+		}
+	}
+	return clients
+}
+
+// timedRead is the task of a timedClient.
+type timedRead struct {
+	broker, topic, clientID string
+	delay                   time.Duration // of each request; rcc needs one, because only the proxy counts its download
+	records                 int
+	tails                   bool
+}
+
+// measures has a value for each unit.
+type measures map[string]float64
+
+// read may be called concurrently.
+func (c timedClient) read(b *testing.B, r timedRead) measures {
+	m := make(measures)
+	var proxy *delay.Proxy
+	if r.delay > 0 {
+		var err error
+		if proxy, err = delay.Start(r.broker, r.delay); !assert.NoError(b, err) {
+			return m
+		}
+		defer proxy.Close()
+		r.broker = proxy.Addr()
+	}
+	if r.clientID == "" {
+		r.clientID = kafkatest.Name(b)
+	}
+
+	args := []string{"-client", c.kind, "-broker", r.broker, "-topic", r.topic, "-id", r.clientID, "-records", strconv.Itoa(r.records), fmt.Sprint("-ages=", r.tails)}
+	if c.kind == "rcc" {
+		args = []string{"consume", r.topic, "-b", r.broker, "-q", "-n", strconv.Itoa(r.records), "-f", `\n`}
+	}
+	cmd := exec.CommandContext(b.Context(), c.program, args...)
+	cmd.Stderr = os.Stderr
+	began := time.Now()
+	output, err := cmd.Output()
+	if !assert.NoError(b, err, c.name) {
+		return m
+	}
+
+	m["cpu-s"] = (cmd.ProcessState.UserTime() + cmd.ProcessState.SystemTime()).Seconds()
+	if !r.tails {
+		m["s"] = time.Since(began).Seconds()
+	}
+	if c.kind == "rcc" {
+		assert.Len(b, output, r.records)
+		m["MB"] = float64(proxy.Fetched()) / 1e6
+	} else {
+		assert.NoError(b, json.Unmarshal(output, &m))
+	}
+	return m
+}
+
+// reportBesideKgo reports the medians of the rounds: kgo's values, and the others' ratios to them. Ages are differences.
+func reportBesideKgo(b *testing.B, clients []timedClient, round func() []measures) {
+	samples := make(map[string][]float64)
+	for b.Loop() {
+		results := round()
+		for i, m := range results {
+			for unit, value := range m {
+				name := clients[i].name + "-" + unit
+				switch {
+				case i == 0:
+				case strings.HasSuffix(unit, "-ms"):
+					name += "-kgo"
+					value -= results[0][unit]
+				default:
+					name += "/kgo"
+					value /= results[0][unit]
+				}
+				samples[name] = append(samples[name], value)
+			}
+		}
+	}
+	b.ReportMetric(0, "ns/op")
+	for name, values := range samples {
+		b.ReportMetric(stats.Percentile(values, 50), name)
+	}
+}
