@@ -17,10 +17,10 @@ import (
 // previous plan.
 func (f *fetcher) plan(snap *fetchsched.Snapshot, scope fetchsched.Scope) fetchplan.Plan {
 	f.unparkIfOutdated(snap)
-	pl := f.planActive(snap.Now, scope)
+	pl := f.planActive(snap, scope)
 	if pl.ByName && !pl.Dedicated() && len(f.parked.byKey) > 0 { // the request cannot use the session
 		f.unparkAll()
-		pl = f.planActive(snap.Now, scope)
+		pl = f.planActive(snap, scope)
 	}
 	if lookAhead, due := f.schedule.LookAheadPlan(&pl.Plan); due {
 		return f.offerActive(snap.Now, lookAhead)
@@ -31,7 +31,7 @@ func (f *fetcher) plan(snap *fetchsched.Snapshot, scope fetchsched.Scope) fetchp
 // spareTargets is the capacity that is not worth freeing.
 const spareTargets = 16
 
-func (f *fetcher) planActive(now time.Time, scope fetchsched.Scope) fetchplan.Plan {
+func (f *fetcher) planActive(snap *fetchsched.Snapshot, scope fetchsched.Scope) fetchplan.Plan {
 	f.mu.Lock()
 	f.takeUnparkedLocked()
 	f.planParts = append(f.planParts[:0], f.active.All()...)
@@ -42,25 +42,37 @@ func (f *fetcher) planActive(now time.Time, scope fetchsched.Scope) fetchplan.Pl
 	f.planTargets = slices.Grow(f.planTargets[:0], len(f.planParts))
 	empty := f.schedule.NewPlan(scope, len(f.parked.byKey) > 0)
 	if empty.Focused() {
-		f.planParts = longestWaitsFirst(f.planParts)
+		f.planParts = slices.DeleteFunc(f.planParts, func(p *partition.State) bool { return p.StalledSince().IsZero() })
 	}
-	return f.offerActive(now, empty)
+	turns := int(f.c.budget.UndecidedSpare() / snap.PartitionBytes)
+	empty.LimitTurns(turns)
+	if empty.Focused() || (turns < len(f.planParts) && f.c.budget.Undecided() > 0) {
+		longestWaitsFirst(f.planParts)
+	}
+	return f.offerActive(snap.Now, empty)
 }
 
-// longestWaitsFirst keeps the partitions that wait for a marker. In the fetch order, one whose marker has just come
+// longestWaitsFirst sorts the stalled partitions among their places. In the fetch order, one whose marker has just come
 // could precede those that have had no turn.
-func longestWaitsFirst(parts []*partition.State) []*partition.State {
-	since := make(map[*partition.State]time.Time)
-	for _, p := range parts {
-		if at := p.WaitingSince(); !at.IsZero() {
-			since[p] = at
+func longestWaitsFirst(parts []*partition.State) {
+	type wait struct {
+		p     *partition.State
+		since time.Time
+	}
+	var waits []wait
+	var places []int
+	for i, p := range parts {
+		if since := p.StalledSince(); !since.IsZero() {
+			waits = append(waits, wait{p, since})
+			places = append(places, i)
 		}
 	}
-	parts = slices.DeleteFunc(parts, func(p *partition.State) bool { return since[p].IsZero() })
-	slices.SortFunc(parts, func(p, q *partition.State) int {
-		return cmp.Or(since[p].Compare(since[q]), cmp.Compare(p.Key().Partition, q.Key().Partition)) // a coarse clock has ties
+	slices.SortFunc(waits, func(a, b wait) int {
+		return cmp.Or(a.since.Compare(b.since), cmp.Compare(a.p.Key().Partition, b.p.Key().Partition)) // a coarse clock has ties
 	})
-	return parts
+	for i, place := range places {
+		parts[place] = waits[i].p
+	}
 }
 
 // offerActive offers the partitions that planActive has collected to an empty plan.

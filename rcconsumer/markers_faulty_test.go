@@ -48,7 +48,8 @@ type faultyLog struct {
 }
 
 type readConditions struct {
-	Start, LSO         int64
+	Start              int64
+	LSOs               []int64 // each lasts until the consumer has caught up
 	MaxBatches         int
 	Delay              time.Duration // of each response
 	ReplicaFetchBytes  int32
@@ -101,11 +102,13 @@ func drawFaultyLog(r *rand.Rand) *faultyLog {
 	l.committed = append(l.committed, offset)
 	slices.Sort(l.committed)
 
-	l.LSO = offset + 1
-	if t := pick(r, append(l.txns, nil)...); t != nil && t.first > 0 && r.IntN(2) == 0 {
-		l.LSO = t.first
+	for _, t := range l.txns {
+		if t.first > 0 && r.IntN(4) == 0 {
+			l.LSOs = append(l.LSOs, t.first)
+		}
 	}
-	l.Start = r.Int64N(2) * r.Int64N(l.LSO)
+	l.LSOs = append(l.LSOs, offset+1)
+	l.Start = r.Int64N(2) * r.Int64N(l.LSOs[0])
 	return l
 }
 
@@ -148,6 +151,31 @@ func (l *faultyLog) list(offset int64) (list []kmsg.FetchResponseTopicPartitionA
 	return list
 }
 
+// misjudgedByAnyList returns the records that the Java client's rule gets wrong for some fetch offset.
+func (l *faultyLog) misjudgedByAnyList() (wrong []int64) {
+	for _, t := range l.txns {
+		for _, offset := range t.offsets {
+			for from := l.Start; from <= offset; from++ {
+				if l.drops(from, t.producer, offset) != t.aborted {
+					wrong = append(wrong, offset)
+					break
+				}
+			}
+		}
+	}
+	return wrong
+}
+
+// drops reports whether a response from an offset on lists a producer's record, with no abort marker in between.
+func (l *faultyLog) drops(from, producer, offset int64) bool {
+	return slices.ContainsFunc(l.list(from), func(a kmsg.FetchResponseTopicPartitionAbortedTransaction) bool {
+		return a.ProducerID == producer && a.FirstOffset <= offset && !slices.ContainsFunc(l.txns, func(t *faultyTxn) bool {
+			hasMarker := t.fault != removedMarker && t.fault != unwrittenMarker
+			return t.producer == producer && t.aborted && hasMarker && max(from, a.FirstOffset) <= t.marker && t.marker < offset
+		})
+	})
+}
+
 // faultyRead is the result of a read of a faultyLog.
 type faultyRead struct {
 	Wrong        []int64 // the offsets that have leaked or were skipped
@@ -159,7 +187,7 @@ func (l *faultyLog) read(t *testing.T, opts ...kgo.Opt) (result faultyRead) {
 	rctest.WithSerialEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 		stub := env.Stub(0, l.log...)
 		env.Update(func() {
-			stub.LSO = l.LSO
+			stub.LSO = l.LSOs[0]
 			stub.MaxBatches = l.MaxBatches
 			env.FetchDelay = l.Delay
 			stub.Distort = func(pf rctest.PartitionFetch, serve rctest.Serve) *kmsg.FetchResponseTopicPartition {
@@ -181,13 +209,17 @@ func (l *faultyLog) read(t *testing.T, opts ...kgo.Opt) (result faultyRead) {
 		c := env.Consumer(opts...)
 
 		var got []int64
-		for !rctest.Position(c).CaughtUp() && !result.Held {
+		for lsos := l.LSOs; len(lsos) > 0 && !result.Held; {
+			env.UpdateOffsets(func() { stub.LSO = lsos[0] })
 			require.Less(t, env.Elapsed(), 30*time.Minute, "stalled after %v", got)
 			fetches := rctest.Poll(c, 100*time.Millisecond)
 			got = append(got, rctest.Offsets(fetches)...)
 			if err := fetches.Err(); err != nil && !rctest.TimedOut(fetches) {
 				require.ErrorAs(t, err, new(*rcconsumer.AnomalyError))
 				result.Held = true
+			}
+			if pos := rctest.Position(c); pos.CaughtUp() && pos.LastStableOffset >= lsos[0] {
+				lsos = lsos[1:]
 			}
 		}
 		require.IsIncreasing(t, got)
@@ -209,8 +241,8 @@ func (l *faultyLog) has(faults ...txnFault) bool {
 	return slices.ContainsFunc(l.txns, func(t *faultyTxn) bool { return slices.Contains(faults, t.fault) })
 }
 
-// The control trusts each list. The default is wrong about no other record, and is never silent where the control
-// warns. Within its limits, it is exact if the log has all markers.
+// The control trusts each list. The default is wrong about no other record, and is never silently wrong where the
+// control warns. Within its limits, it is exact if the log has all markers.
 func TestRandomFaultyLogs(t *testing.T) {
 	const corrects, exceeds, holds = "the default corrects the list", "a wait exceeds its limit", "an unwritten marker holds the partition"
 	coverage := testseed.NewCoverage(t, map[string]int{corrects: 5, exceeds: 10, holds: 2})
@@ -219,15 +251,15 @@ func TestRandomFaultyLogs(t *testing.T) {
 			t.Parallel()
 			l, c := drawFaultyLog(rand.New(rand.NewPCG(seed, 4))), coverage.NewCase()
 			got, control := l.read(t), l.read(t, trustList)
+			c.Applies(corrects, len(got.Wrong) < len(control.Wrong) && !got.Held)
 			t.Logf("%v\n%+v, control %+v", l, got, control)
 
-			wrong := slices.Clone(got.Wrong)
-			if l.has(wrongList) && l.has(removedMarker) && l.MaxBatches != 1 {
-				// A stale entry also drops the producer's next transaction in its response, and a second read has other bounds.
-				wrong = slices.DeleteFunc(wrong, func(offset int64) bool { return slices.Contains(l.committed, offset) })
+			if l.MaxBatches != 1 {
+				// A list depends on where its response begins, and that differs between two reads.
+				control.Wrong = l.misjudgedByAnyList()
 			}
-			require.Subset(t, control.Wrong, wrong)
-			require.True(t, got.Warned || !control.Warned)
+			require.Subset(t, control.Wrong, got.Wrong)
+			require.True(t, got.Warned || !control.Warned || len(got.Wrong) == 0) // no list has had the copies from a look-ahead
 			require.True(t, l.Faulty || !got.Warned)
 			require.True(t, l.has(unwrittenMarker) || !got.Held)
 			if !c.Applies(exceeds, got.Took > 5*time.Second) && !l.RefusesLookAheads && !l.has(removedMarker, unwrittenMarker) {
@@ -236,7 +268,6 @@ func TestRandomFaultyLogs(t *testing.T) {
 					return slices.Contains(l.committed, offset) && (l.ReplicaFetchBytes < 1<<20 || l.LittleRoom)
 				}))
 			}
-			c.Applies(corrects, len(got.Wrong) < len(control.Wrong) && !got.Held)
 			c.Applies(holds, got.Held)
 		})
 	}

@@ -21,13 +21,14 @@ import (
 //	                      ^           ^       ^ ^
 //	                      head    buffered  seen LSO
 //
-// The batches from the head on wait in memory while there is room. Beyond that, and beyond the LSO, the read
-// keeps only the outcomes, and those batches are fetched again later.
+// The batches from the head on wait in memory while there is room; unstable.go has those beyond the LSO. Without
+// room, the read keeps only the outcomes, and those batches are fetched again later.
 //
 // Compaction removes a transaction's records first, and its marker later. If both happen between two responses,
 // the producer's next marker belongs to another transaction, and an offset gap or an emptied marker is the only
 // sign. A marker after such a sign therefore decides only a batch that was read with it, or after it. If that
-// batch still has records, its own marker cannot have been removed, unless the replica has lost it.
+// batch still has records, its own marker cannot have been removed, unless the replica has lost it. A limited wait
+// saves that second read if the batch's list agrees with the marker.
 //
 // A Fetch by name does not show that the topic was recreated, so a batch and a marker of different responses may
 // be of different logs. Before such a marker overrules the list, both are read again.
@@ -48,7 +49,7 @@ const (
 	buffering
 	// skimming reads on after the last batch seen, and keeps only outcomes. It lasts until no batch waits, or the LSO.
 	skimming
-	// lookingAhead does the same at read_uncommitted, which reaches the high watermark.
+	// lookingAhead reads on at read_uncommitted, which reaches the high watermark.
 	lookingAhead
 	// listing skims again where only a look-ahead has read, because a limited wait needs the lists of those offsets.
 	listing
@@ -68,6 +69,7 @@ type MarkerWait struct {
 	copying bool
 	// decidedLittle is set if the latest response has decided less than half as many bytes as it had.
 	decidedLittle bool
+	unstable      unstableCopies
 
 	limit    *waitLimit // nil if only markers decide
 	listFrom int64      // the fetch offset in state listing
@@ -112,6 +114,9 @@ type WaitInput struct {
 // WaitConditions is the input that can change without a response.
 type WaitConditions struct {
 	NoLookAhead bool // the next request must be at read_committed
+	// A look-ahead begins only once a batch has waited for Patience, as of Now.
+	Patience time.Duration
+	Now      time.Time
 
 	// Only for a limited wait:
 	HidesMarkers bool   // the broker may serve no markers, or remove them at any time
@@ -123,6 +128,7 @@ type WaitResult struct {
 	Advanced      bool // it had a complete batch at or after the fetch offset
 	LeftUndecided bool // some of its batches are undecided
 	Jumped        bool // the next request is a look-ahead, or does not begin where this response has ended
+	LackedRoom    bool // they could not all be copied
 	Released      int  // the size of the decided batches that earlier responses had brought
 	// Misses is positive if the response has reached the end of the log without the marker. It counts such responses.
 	Misses int
@@ -158,6 +164,22 @@ func (w *MarkerWait) WantsLookAhead() bool {
 	}
 	return w.limit == nil || w.mayLookAhead(w.await(&w.head))
 }
+
+// LookAheadAt returns when a look-ahead is due that the wait has put off, or the zero time. It is that for nil.
+func (w *MarkerWait) LookAheadAt() time.Time {
+	if !w.WantsLookAhead() || w.state != buffering {
+		return time.Time{}
+	}
+	return w.patientUntil()
+}
+
+func (w *MarkerWait) patientUntil() time.Time { return w.waiting[0].waitingSince.Add(w.in.Patience) }
+
+// Grows reports whether the wait is Stalled, and would copy the next response too. It is false for nil.
+func (w *MarkerWait) Grows() bool { return w.Stalled() && w.state == buffering }
+
+// keepsResponse reports whether the next response continues the decided or waiting batches, at read_committed.
+func (w *MarkerWait) keepsResponse() bool { return w.state == nothingWaits || w.state == buffering }
 
 // FetchOffset returns the offset of the next request, given the end of the decided batches.
 func (w *MarkerWait) FetchOffset(decided int64) int64 {
@@ -197,12 +219,15 @@ func (w *MarkerWait) ConfirmationBytes() int {
 // UsefulBytes limits a request for batches that were seen before, or returns 0. Those of an open transaction need
 // room, or they would be downloaded a third time. size estimates the bytes of a number of offsets.
 func (w *MarkerWait) UsefulBytes(decided int64, size func(offsets int64) int64, room func() int64) int64 {
-	if w.state != nothingWaits && w.state != buffering {
+	if !w.keepsResponse() {
 		// A skim keeps no batches, so a limit would only add requests.
 		return 0
 	}
 
 	offset := w.FetchOffset(decided)
+	if w.HasUnstable() && offset < w.unstable.from {
+		return 1 + size(w.unstable.from-offset)
+	}
 	switch open, beforeGap, found := w.ledger.firstOpenAhead(offset, w.mayWait); {
 	case !found:
 		return 0
@@ -226,7 +251,7 @@ func (w *MarkerWait) mayWait(open openTxn) bool {
 
 // Bytes returns the memory of the waiting batches and the outcomes.
 func (w *MarkerWait) Bytes() int {
-	return w.copyBytes + w.ledger.bytes + w.ledger.bookmarkBytes() + w.gaps.bytes() + w.limit.bytes()
+	return w.copyBytes + w.unstable.bytes + w.ledger.bytes + w.ledger.bookmarkBytes() + w.gaps.bytes() + w.limit.bytes()
 }
 
 // Missing returns the batch after the decided offset, if it has no marker up to the end of the log.
@@ -234,8 +259,13 @@ func (w *MarkerWait) Missing(decided int64) (head abortset.Batch, missing bool) 
 	return w.head, w.misses > 0 && w.missedFrom == decided
 }
 
-// Drop has the waiting batches fetched again. The outcomes stay known.
+// Drop has all batches after the decided ones fetched again. The outcomes stay known.
 func (w *MarkerWait) Drop() {
+	w.dropWaiting()
+	w.DropUnstable()
+}
+
+func (w *MarkerWait) dropWaiting() {
 	w.state = nothingWaits
 	w.waiting = nil
 	w.copyBytes = 0
@@ -313,7 +343,7 @@ func (w *MarkerWait) miss(decided int64) (misses int) {
 	if w.misses%rereadMisses == 0 {
 		// Compaction may have removed head together with its marker, and the wait would then never end. Only a Fetch at
 		// head shows that.
-		w.Drop()
+		w.dropWaiting()
 	}
 	w.misses++
 	w.missedFrom = decided
@@ -324,6 +354,10 @@ func (w *MarkerWait) miss(decided int64) (misses int) {
 func (w *MarkerWait) scan(s *scratch, o *Options, records []byte, list []kmsg.FetchResponseTopicPartitionAbortedTransaction, res *Result) {
 	fetchOffset, lookedAhead := w.FetchOffset(o.Offset), w.LooksAhead()
 	w.use(&o.Input)
+	if w.UsesUnstable(o.Offset, w.in.LastStableOffset) {
+		w.scanUnstable(o, res)
+		return
+	}
 	// No read passes an unusable batch. Its error must follow all records before it, or an application that seeks past
 	// it would lose them. Beyond the LSO it is no obstacle yet, and the marker may still come before it.
 	givesUp := res.Err != nil && w.limit != nil && !lookedAhead
@@ -352,7 +386,7 @@ func (w *MarkerWait) scan(s *scratch, o *Options, records []byte, list []kmsg.Fe
 
 	// A response to a skim or a look-ahead gives only outcomes. Returning its batches would skip the records between
 	// the waiting batches and the response, or return records beyond the LSO.
-	keeps := w.state == nothingWaits || w.state == buffering
+	keeps := w.keepsResponse()
 	var tail scannedBatches
 	if keeps {
 		tail = response
@@ -366,11 +400,15 @@ func (w *MarkerWait) scan(s *scratch, o *Options, records []byte, list []kmsg.Fe
 	room := o.Input.Room + w.ledger.bytes
 	w.trim(min(max(room, minLedgerBytes), maxLedgerBytes))
 	room -= w.ledger.bytes
+	res.Wait.LackedRoom = waits && keeps && tail.copyMemory() > room
+	if lookedAhead && !res.Wait.reread {
+		w.keepUnstable(&view, room)
+	}
 	if waits && (!keeps || w.hold(&tail, room, tail.start-response.start)) {
 		w.readOn()
 	} else {
 		// Any copies that remain cannot be decided as they are, so the next Fetch must begin at res.Next.
-		w.Drop()
+		w.dropWaiting()
 	}
 
 	if w.limit == nil && lookedAhead && w.Pending() && w.ledger.seen >= o.Input.HighWatermark {
@@ -391,7 +429,7 @@ func (w *MarkerWait) settle(o *Options, res *Result) {
 	w.finishDecision(res)
 	switch {
 	case !waits:
-		w.Drop()
+		w.dropWaiting()
 	case res.Wait.Released > 0, w.state == lookingAhead:
 		// Otherwise the request in flight stays. Starting a look-ahead here would cancel a long poll.
 		before := w.state
@@ -408,7 +446,9 @@ func (w *MarkerWait) finishDecision(res *Result) {
 	if res.Wait.reread {
 		// Any outcome may be from a deleted topic or a wrong response, and would decide the second read too.
 		w.ledger = txnLedger{}
+		w.DropUnstable()
 	}
+	w.unstable.take(res.Next) // a response at read_committed has brought these
 	if res.Next != w.missedFrom {
 		// The next transaction must not inherit the backoff, or wait up to rereadMisses for its own second read.
 		w.misses = 0
@@ -441,6 +481,7 @@ func (w *MarkerWait) use(in *WaitInput) {
 		w.gaps = gapCheck{}
 		w.doubted = nil
 		w.emptyTail = gap{}
+		w.DropUnstable()
 	}
 	w.in = *in
 }
@@ -505,7 +546,9 @@ func (w *MarkerWait) readOn() {
 		}
 		mayLookAhead = w.mayLookAhead(t)
 	}
-	if mayLookAhead && !w.hasStableRecords(next) {
+	// If the open transactions are short, a long poll brings the marker soon, and needs no extra request.
+	patient := w.state == buffering && w.in.Now.Before(w.patientUntil())
+	if mayLookAhead && !w.hasStableRecords(next) && !patient {
 		// At read_committed, the wait would last as long as any open transaction.
 		w.state = lookingAhead
 	}
@@ -514,10 +557,12 @@ func (w *MarkerWait) readOn() {
 // hold copies the undecided tail of a response if that is of use. decidedBytes is the size of the batches before
 // it. hold returns false if the tail is to be fetched again at once.
 func (w *MarkerWait) hold(tail *scannedBatches, room, decidedBytes int) (readsOn bool) {
-	mustReread := w.gapFollows(&w.head)
+	seenBeyond := w.ledger.seen != tail.end() || w.ledger.bookmarkOf(&w.head) != nil
+	mustReread := w.gapFollows(&w.head) && (w.limit == nil || seenBeyond)
 	if mustReread {
-		// judge accepts no copy that was read before a marker beyond a gap, so the copies only waste memory.
-		w.Drop()
+		// Across a gap, only a limited wait can use a copy, and only with its marker. If an earlier read has found none,
+		// the lists will probably decide, and each transaction would have the copies after it downloaded once more.
+		w.dropWaiting()
 	}
 
 	w.copying = !mustReread && tail.copyMemory() <= room
@@ -526,7 +571,6 @@ func (w *MarkerWait) hold(tail *scannedBatches, room, decidedBytes int) (readsOn
 		return true
 	}
 
-	seenBeyond := w.ledger.seen != tail.end() || w.ledger.bookmarkOf(&w.head) != nil
 	if seenBeyond && !mustReread {
 		// The request was sized for the room, which can have shrunk since. Any batch that is not kept now is
 		// downloaded a third time.
@@ -542,9 +586,13 @@ func (w *MarkerWait) hold(tail *scannedBatches, room, decidedBytes int) (readsOn
 }
 
 func (w *MarkerWait) addCopy(sb *scannedBatches) {
-	memory := sb.copyMemory()
-	w.waiting = append(w.waiting, sb.clone(memory))
-	w.copyBytes += memory
+	w.addWaiting(new(sb.clone(sb.copyMemory())))
+}
+
+func (w *MarkerWait) addWaiting(copied *scannedBatches) {
+	copied.waitingSince = w.in.Now
+	w.waiting = append(w.waiting, *copied)
+	w.copyBytes += copied.memory
 }
 
 // countFitting returns the number of leading batches whose copies fit the room.

@@ -116,12 +116,13 @@ func (e modelEntry) batch() batchtest.Batch {
 
 // waitReader is the loop of a consumer around a MarkerWait.
 type waitReader struct {
-	wait    pass.MarkerWait
-	audit   pass.Audit
-	scanner pass.Scanner
-	in      pass.WaitInput
-	next    int64
-	fetched int // bytes
+	wait         pass.MarkerWait
+	audit        pass.Audit
+	scanner      pass.Scanner
+	in           pass.WaitInput
+	next         int64
+	fetched      int // bytes
+	usedUnstable int // responses
 
 	// These make the next response wrong, or rebuild it:
 	jump    int64
@@ -164,11 +165,14 @@ func (w *waitReader) step(l modelLog, n int, lists bool) pass.Result {
 		first := batchtest.WholeBatches(records)[0]
 		records = append(batchtest.Rebuild(first, offset, 0), records[len(first):]...)
 	}
-	if len(records) == 0 {
+	if w.wait.UsesUnstable(w.next, w.in.LastStableOffset) {
+		w.usedUnstable++
+		records, list = l.fetch(offset, end, n%2) // the request is for one byte
+	} else if len(records) == 0 {
 		w.empty()
 		return w.settle()
 	}
-	if !lists {
+	if !lists || w.wait.LooksAhead() {
 		list = nil
 	}
 	w.in.Position = w.next
@@ -185,6 +189,7 @@ func (w *waitReader) step(l modelLog, n int, lists bool) pass.Result {
 // Two replicas are cleaned independently, while the reader seeks, changes the replica and runs out of room,
 // for batches and for outcomes. Single responses jump over offsets, and a proxy may rebuild them.
 func TestMarkerWaitIsExactOnHealthyLogs(t *testing.T) {
+	usedUnstable := 0
 	for _, seed := range testseed.Series(t, 12_000) {
 		r := rand.New(rand.NewPCG(seed, 0))
 		original := drawModelLog(r, 10+r.IntN(60), 1+r.Int64N(4), r.IntN(2) == 0)
@@ -194,6 +199,7 @@ func TestMarkerWaitIsExactOnHealthyLogs(t *testing.T) {
 		if limited {
 			w.wait = *pass.NewLimitedWait(r.IntN(1000))
 		}
+		w.in.Patience = time.Duration(r.IntN(3))
 		rightBelow := int64(0)
 		for step := 0; w.next < end; step++ {
 			require.Less(t, step, 2000, "seed %d: stalled at %d", seed, w.next)
@@ -207,11 +213,14 @@ func TestMarkerWaitIsExactOnHealthyLogs(t *testing.T) {
 				w.wait.Drop()
 			case n < 15 && cleans:
 				replicas[w.in.Replica] = replicas[w.in.Replica].clean(r)
+			case n == 21:
+				w.wait.DropUnstable()
 			case n >= 22 && step < 200:
 				w.wait.ForgetEnded(func(first int64) bool { return (first+int64(step))%3 > 0 })
 			}
 			l, from := replicas[w.in.Replica], w.next
-			if !slices.ContainsFunc(l, func(e modelEntry) bool { return e.offset >= from && e.offset < w.in.LastStableOffset }) {
+			w.in.Now = w.in.Now.Add(1)
+			if r.IntN(20) == 0 || !slices.ContainsFunc(l, func(e modelEntry) bool { return e.offset >= from && e.offset < w.in.LastStableOffset }) {
 				w.in.LastStableOffset = min(end, w.in.LastStableOffset+r.Int64N(30))
 			}
 			w.in.Room = r.IntN(3) * r.IntN(2000)
@@ -242,7 +251,11 @@ func TestMarkerWaitIsExactOnHealthyLogs(t *testing.T) {
 				require.False(t, e.offset >= from && e.offset < res.Next && e.visible() && !kept[e.offset], "seed %d: skipped %d", seed, e.offset)
 			}
 		}
+		usedUnstable += w.usedUnstable
+		w.wait.Drop()
+		require.Less(t, w.wait.Bytes(), 4000, "seed %d: the memory of copies is still counted", seed)
 	}
+	t.Log(usedUnstable, "responses were replaced by copies")
 }
 
 // The outcomes of the short transactions do not fit while the long one waits.

@@ -3,6 +3,7 @@ package pass
 import (
 	"slices"
 	"sort"
+	"time"
 
 	"example.com/readcommitted/abortset"
 	"example.com/readcommitted/batchdecode"
@@ -17,6 +18,10 @@ type scannedBatches struct {
 	batches  []scanned
 	headers  []abortset.Batch
 	verdicts []abortset.Verdict
+
+	// Only for a copy:
+	unlisted     bool // it is from a look-ahead, so its verdicts mean nothing
+	waitingSince time.Time
 }
 
 // end returns the offset after the last batch.
@@ -59,7 +64,7 @@ func (sb *scannedBatches) split(n int) (first, rest scannedBatches) {
 // slice returns the batches between two indexes. start is the position of the first in records.
 func (sb *scannedBatches) slice(from, to, start int) scannedBatches {
 	return scannedBatches{
-		records: sb.records, start: start, memory: sb.memory,
+		records: sb.records, start: start, memory: sb.memory, unlisted: sb.unlisted, waitingSince: sb.waitingSince,
 		batches: sb.batches[from:to], headers: sb.headers[from:to], verdicts: sb.verdicts[from:to],
 	}
 }

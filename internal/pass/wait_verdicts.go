@@ -133,6 +133,9 @@ func (w *MarkerWait) limitReached(h *abortset.Batch, t *txnWait) bool {
 
 // needsLists reports whether all lists so far may have omitted the transaction, and a later one would not.
 func (w *MarkerWait) needsLists(t *txnWait) bool {
+	if len(w.waiting) > 0 && w.waiting[0].unlisted {
+		return false // no list decides this copy, and the second read has its own
+	}
 	return t.listedBytes < w.limit.replicaFetchBytes && w.hasStableRecords(t.listedTo)
 }
 
@@ -148,6 +151,8 @@ func (w *MarkerWait) judge(sb *scannedBatches, fresh bool, res *Result) int {
 
 		var decided bool
 		switch t, open := w.ledger.find(&sb.headers[i]); {
+		case sb.unlisted:
+			decided = t != nil && sb.judgeUnlisted(i, t)
 		case t != nil:
 			decided = w.judgeEnded(sb, i, t, fresh, res)
 		case open && w.limit != nil:
@@ -158,6 +163,18 @@ func (w *MarkerWait) judge(sb *scannedBatches, fresh bool, res *Result) int {
 		}
 	}
 	return len(sb.headers)
+}
+
+// judgeUnlisted decides batch i of a look-ahead, if the end of its transaction t is beyond doubt.
+func (sb *scannedBatches) judgeUnlisted(i int, t *txn) (decided bool) {
+	if sb.headers[i].BaseOffset < t.unbrokenFrom { // also if its marker is gone
+		return false
+	}
+	sb.verdicts[i] = abortset.Deliver
+	if t.ending == aborted {
+		sb.verdicts[i] = abortset.Drop
+	}
+	return true
 }
 
 // judgeOpen lets the lists decide batch i once its wait has reached a limit.
@@ -190,7 +207,7 @@ func (w *MarkerWait) judgeEnded(sb *scannedBatches, i int, t *txn, fresh bool, r
 	case beforeGap && w.in.HidesMarkers:
 		// Such a broker's gaps may have markers at any time, so a second read would tell no more.
 		verdict = w.listVerdict(sb, i, res)
-	case beforeGap && !fresh:
+	case beforeGap && !fresh && !w.listsConfirm(sb, i, t):
 		// Compaction may have removed this batch and its own marker since we read it. The marker that we found
 		// would then belong to a later transaction, so read the batch again. This case precedes the others, because they
 		// could return aborted records, or stop a partition whose log is healthy.
@@ -220,6 +237,19 @@ func (w *MarkerWait) judgeEnded(sb *scannedBatches, i int, t *txn, fresh bool, r
 	}
 	sb.verdicts[i] = verdict
 	return true
+}
+
+// listsConfirm reports whether the wait is limited, and the lists give batch i the outcome of the marker that ends t.
+// To be wrong, a list would have to omit the batch, and the cleaner to remove it and later its marker during one wait.
+func (w *MarkerWait) listsConfirm(sb *scannedBatches, i int, t *txn) bool {
+	switch {
+	case w.limit == nil:
+		return false
+	case sb.verdicts[i] == abortset.Drop:
+		return t.ending == aborted
+	default:
+		return t.ending == committed && w.limit.findNamed(&sb.headers[i]) == nil
+	}
 }
 
 // judgeUnmarked decides batch i of a transaction that has ended as markerGone.

@@ -3,6 +3,7 @@ package fetchbuf
 import (
 	"math"
 	"sync/atomic"
+	"time"
 )
 
 // This file budgets the batches that wait for the marker of their transaction.
@@ -11,6 +12,7 @@ import (
 type WaitPool struct {
 	limit int64
 	used  atomic.Int64
+	short atomic.Pointer[time.Time] // see Budget.RecordShortage
 }
 
 // NewWaitPool returns a pool of limit bytes.
@@ -49,6 +51,35 @@ func (b *Budget) UndecidedRoom(begins bool) int64 {
 		room -= minUndecidedBytes
 	}
 	return min(math.MaxInt32/4, max(0, room))
+}
+
+// Undecided returns the bytes of the undecided batches.
+func (b *Budget) Undecided() int64 { return b.undecided.Load() }
+
+// UndecidedSpare returns the bytes by which all waits may still grow at once. The other half of the room is for
+// one wait at a time, so that it can reach its marker.
+func (b *Budget) UndecidedSpare() int64 {
+	spare := (b.undecidedExtra()+b.limit/2)/2 - b.undecided.Load()
+	if b.waits != nil {
+		spare = min(spare, b.waits.limit/2-b.waits.used.Load())
+	}
+	return spare
+}
+
+// RecordShortage notes that a wait has found no room for its batches.
+func (b *Budget) RecordShortage() { b.shortage().Store(new(time.Now())) }
+
+// ShortSince reports whether that has happened since a time, to any wait that shares the room.
+func (b *Budget) ShortSince(t time.Time) bool {
+	at := b.shortage().Load()
+	return at != nil && !at.Before(t)
+}
+
+func (b *Budget) shortage() *atomic.Pointer[time.Time] {
+	if b.waits != nil {
+		return &b.waits.short
+	}
+	return &b.short
 }
 
 // AddUndecided charges undecided batches, or frees them if n is negative.

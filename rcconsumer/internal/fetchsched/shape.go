@@ -232,6 +232,9 @@ func (s *Schedule) maxWait() Limit[time.Duration] {
 	if plan.waits { // its next look-ahead follows this response
 		wait.lower(backoffPoll, AwaitingMarker)
 	}
+	if !plan.lookAheadAt.IsZero() { // a broker counts whole milliseconds, and must not respond before that time
+		wait.lower(max(0, plan.lookAheadAt.Sub(s.snap.Now)+time.Millisecond), AwaitingMarker)
+	}
 	if s.snap.ReadAhead.Running {
 		wait.lower(readAheadPoll, ReadingAhead)
 	}

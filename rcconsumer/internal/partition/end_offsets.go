@@ -15,6 +15,7 @@ func (p *State) updateEndOffsetsLocked(epoch int32, logStart, lso, hw int64, now
 	}
 	if lso >= 0 && (newer || lso > p.pos.LastStableOffset) {
 		if lso != p.pos.LastStableOffset {
+			p.wait.lsoMovesOften = now.Sub(p.pos.StableSince) <= lookAheadPatience
 			p.pos.StableSince = now
 			lsoChanged = true
 		}

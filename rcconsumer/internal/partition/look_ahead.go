@@ -14,6 +14,18 @@ import (
 // The marker comes below the LSO in the end. So after a failure the partition goes on at read_committed, and polls
 // get no error.
 
+// lookAheadPatience is how long a batch waits at read_committed first, if transactions are short. Kafka Streams
+// commits every 100 ms.
+const lookAheadPatience = 200 * time.Millisecond
+
+// patienceLocked returns pass.WaitConditions.Patience. If the LSO seldom moves, waiting for it would only add a delay.
+func (p *State) patienceLocked() time.Duration {
+	if p.wait.lsoMovesOften {
+		return lookAheadPatience
+	}
+	return 0
+}
+
 // MarkerAccess says how a broker serves markers. The zero value is Apache Kafka's way.
 type MarkerAccess struct {
 	// Hidden is set if it does not write them as Kafka does, and so may hide or remove them by design. It is

@@ -88,7 +88,7 @@ func (p *State) Backlog(l readahead.Limits, topicSample readahead.Extent, now ti
 func (p *State) backlogLocked(l readahead.Limits, topicSample readahead.Extent, now time.Time) Backlog {
 	expectsData := p.cursor.ExpectsData(p.pos.end())
 	b := Backlog{Sample: p.sampleLocked(l, topicSample), Buffered: p.queue.Deliverable(), Earned: expectsData && p.earnedAheadLocked()}
-	fetchable := p.hasValidOffsetLocked() && !p.paused() && p.ahead.steady(l) && !p.cursor.Wait().LooksAhead()
+	fetchable := p.hasValidOffsetLocked() && !p.paused() && p.ahead.steady(l) && !p.cursor.Wait().LooksAhead() && !p.cursor.Wait().HasUnstable()
 	if !expectsData || !fetchable || p.topicID.Suspect() || p.failures.fetch.Active() || now.Before(p.ahead.notBefore) {
 		// A run handles no errors and only reads forward. It would give such a partition straight back, or download
 		// ranges that are then dropped.

@@ -167,7 +167,8 @@ func (p *State) handleResponseLocked(pr *Response) FetchResult {
 
 	// A redirect may have just dropped the waiting batches and moved the fetch offset back. A
 	// scan of this response would skip them.
-	if len(pr.Part.RecordBatches) > 0 && pr.Target.Offset == p.cursor.Offset() {
+	hasRecords := len(pr.Part.RecordBatches) > 0 || p.cursor.Wait().UsesUnstable(p.cursor.Decided(), pr.Part.LastStableOffset)
+	if hasRecords && pr.Target.Offset == p.cursor.Offset() {
 		return p.handleRecordsLocked(pr)
 	}
 
@@ -200,7 +201,7 @@ func (p *State) handleRecordsLocked(received *Response) FetchResult {
 	p.events.Live = pr.Target.live && few && !p.queue.Deliverable()
 	result, extent := p.scanLocked(pr)
 	result.Pinned = result.Buffered && pr.confirmation == nil
-	if result.Progressed && pr.confirmation == nil { // a copy has been measured with the request that brought it
+	if result.Progressed && pr.confirmation == nil && len(pr.Part.RecordBatches) > 0 { // a copy has been measured with the request that brought it
 		result.Sample = p.measureLocked(pr, extent)
 	}
 	if result.Progressed {

@@ -19,13 +19,17 @@ func (p *State) startTicksLocked() {
 }
 
 // Tick adds to the time of a limited wait, and releases the batches that need not wait any longer. It also reports
-// a hold. It returns false once there is neither. Events.Waits then announces the next.
+// a hold, and frees the copies of look-aheads for other waits. It returns false once there is none of these.
+// Events.Waits then announces the next.
 func (p *State) Tick(elapsed time.Duration) (waits bool) {
 	p.lock()
 	defer p.unlock()
 	w := p.cursor.Wait()
+	if w.HasUnstable() && p.env.Budget.ShortSince(time.Now().Add(-2*elapsed)) { // a tick can be late
+		w.DropUnstable()
+	}
 	if !w.Limited() || !w.Pending() {
-		p.wait.timed = p.reportHoldLocked()
+		p.wait.timed = p.reportHoldLocked() || w.HasUnstable()
 		return p.wait.timed
 	}
 
