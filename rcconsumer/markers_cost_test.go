@@ -55,12 +55,18 @@ func tailOverlapping(t *testing.T, env *rctest.Env, mode kgo.Opt, interval time.
 	log.EndTxn(1, true)
 	log.Replicate(func() int { return 0 })
 	stub := env.StubReplica(0, log)
-	env.Update(func() { stub.LSO, stub.HW = 0, 0 })
+	setEnds := func(e ends) {
+		env.UpdateOffsets(func() {
+			stub.LSO = e.lso
+			stub.HW = e.hw
+		})
+	}
+	setEnds(ends{})
 
 	c := env.Consumer(rctest.StartAt(0), mode)
 	var got []int64
 	for _, step := range append(steps, ends{log.End(), log.End()}) {
-		env.UpdateOffsets(func() { stub.LSO, stub.HW = step.lso, step.hw })
+		setEnds(step)
 		env.Sleep(interval)
 		got = append(got, rctest.Offsets(c.PollFetches(nil))...) //nolint:staticcheck // a nil context does not wait
 	}

@@ -3,6 +3,9 @@ package kafkatest
 import (
 	"context"
 	"fmt"
+	"math"
+	"regexp"
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -138,4 +141,21 @@ func (u *UnmarkedTxn) write(t testing.TB, p *Producer, partition int32, label st
 		}
 	}
 	return first, first + 1
+}
+
+// SkipsMarkers reports whether the cluster's version writes no marker to a partition without a leader (KAFKA-20734).
+func (c *Cluster) SkipsMarkers() bool {
+	v := c.Local().Version()
+	return strings.HasPrefix(v, "4.3.") || v == "4.4.0"
+}
+
+var skippedMarker = regexp.MustCompile(`.*Couldn't find leader endpoint.*`)
+
+// SkippedMarkers returns the log lines in which a coordinator has given up a marker. That is right only for a
+// deleted topic. Brokers before Kafka 4 log none here.
+func (c *Cluster) SkippedMarkers() (lines []string) {
+	for _, node := range c.Local().Nodes() {
+		lines = append(lines, skippedMarker.FindAllString(node.LogTail(math.MaxInt), -1)...)
+	}
+	return lines
 }
