@@ -29,8 +29,8 @@ type Budget struct {
 	// undecided is the bytes of batches that wait for another response. They are no part of held, because they
 	// must not keep that response from being requested. See Limit.
 	undecided atomic.Int64
-	waits     *WaitPool                 // nil unless the process shares the memory for them
-	short     atomic.Pointer[time.Time] // unless waits has it; see RecordShortage
+	waits     *WaitPool     // nil unless the process shares the memory for them
+	shortages atomic.Uint64 // unless waits counts them
 
 	mu        sync.Mutex
 	reserved  int64 // bytes reserved by requests in flight

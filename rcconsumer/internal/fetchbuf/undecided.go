@@ -3,16 +3,15 @@ package fetchbuf
 import (
 	"math"
 	"sync/atomic"
-	"time"
 )
 
 // This file budgets the batches that wait for the marker of their transaction.
 
 // WaitPool bounds those batches for several consumers, until polls have returned them. It is safe for concurrent use.
 type WaitPool struct {
-	limit int64
-	used  atomic.Int64
-	short atomic.Pointer[time.Time] // see Budget.RecordShortage
+	limit     int64
+	used      atomic.Int64
+	shortages atomic.Uint64 // see Budget.Shortages
 }
 
 // NewWaitPool returns a pool of limit bytes.
@@ -67,19 +66,16 @@ func (b *Budget) UndecidedSpare() int64 {
 }
 
 // RecordShortage notes that a wait has found no room for its batches.
-func (b *Budget) RecordShortage() { b.shortage().Store(new(time.Now())) }
+func (b *Budget) RecordShortage() { b.shortageCounter().Add(1) }
 
-// ShortSince reports whether that has happened since a time, to any wait that shares the room.
-func (b *Budget) ShortSince(t time.Time) bool {
-	at := b.shortage().Load()
-	return at != nil && !at.Before(t)
-}
+// Shortages counts those, for all waits that share the room.
+func (b *Budget) Shortages() uint64 { return b.shortageCounter().Load() }
 
-func (b *Budget) shortage() *atomic.Pointer[time.Time] {
+func (b *Budget) shortageCounter() *atomic.Uint64 {
 	if b.waits != nil {
-		return &b.waits.short
+		return &b.waits.shortages
 	}
-	return &b.short
+	return &b.shortages
 }
 
 // AddUndecided charges undecided batches, or frees them if n is negative.

@@ -25,7 +25,7 @@ func (p *State) Tick(elapsed time.Duration) (waits bool) {
 	p.lock()
 	defer p.unlock()
 	w := p.cursor.Wait()
-	if w.HasUnstable() && p.env.Budget.ShortSince(time.Now().Add(-2*elapsed)) { // a tick can be late
+	if w.HasUnstable() && p.env.Budget.Shortages() != p.wait.shortages {
 		w.DropUnstable()
 	}
 	if !w.Limited() || !w.Pending() {
