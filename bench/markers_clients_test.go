@@ -112,25 +112,28 @@ func (c timedClient) read(b *testing.B, r timedRead) measures {
 func reportBesideKgo(b *testing.B, clients []timedClient, round func() []measures) {
 	samples := make(map[string][]float64)
 	for b.Loop() {
-		results := round()
-		for i, m := range results {
-			for unit, value := range m {
-				name := clients[i].name + "-" + unit
-				switch {
-				case i == 0:
-				case strings.HasSuffix(unit, "-ms"):
-					name += "-kgo"
-					value -= results[0][unit]
-				default:
-					name += "/kgo"
-					value /= results[0][unit]
-				}
-				samples[name] = append(samples[name], value)
-			}
-		}
+		addRound(samples, clients, round())
 	}
 	b.ReportMetric(0, "ns/op")
 	for name, values := range samples {
 		b.ReportMetric(stats.Percentile(values, 50), name)
+	}
+}
+
+func addRound(samples map[string][]float64, clients []timedClient, results []measures) {
+	for i, m := range results {
+		for unit, value := range m {
+			name := clients[i].name + "-" + unit
+			switch {
+			case i == 0:
+			case strings.HasSuffix(unit, "-ms"):
+				name += "-kgo"
+				value -= results[0][unit]
+			default:
+				name += "/kgo"
+				value /= results[0][unit]
+			}
+			samples[name] = append(samples[name], value)
+		}
 	}
 }
