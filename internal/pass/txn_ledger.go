@@ -32,6 +32,7 @@ type txn struct {
 // producerTxns holds the transactions of one producer.
 type producerTxns struct {
 	ended []txn // in offset order
+	found int   // the latest result of firstAfter; batches are judged in order, so the next is usually close
 	// If hasOpen is set, the producer's batches from first to last have no marker yet.
 	hasOpen     bool
 	epoch       int16 // of the last
@@ -113,7 +114,11 @@ func (l *txnLedger) endIfShown(p *producerTxns, h *abortset.Batch) {
 	}
 
 	p.hasOpen = false
-	p.ended = slices.Replace(p.ended, p.firstAfter(t.first), p.firstAfter(t.end), t) // after a restart, it may be known
+	if known := p.firstAfter(t.first); known < len(p.ended) { // after a restart
+		p.ended = slices.Replace(p.ended, known, p.firstAfter(t.end), t)
+	} else {
+		p.ended = append(p.ended, t)
+	}
 }
 
 // producer returns the entry of a producer, which it adds if necessary.
@@ -146,7 +151,12 @@ func (p *producerTxns) firstAfter(offset int64) int {
 	if n := len(p.ended); n == 0 || p.ended[n-1].end <= offset {
 		return n
 	}
-	return sort.Search(len(p.ended), func(i int) bool { return p.ended[i].end > offset })
+	i := p.found + 1
+	if i >= len(p.ended) || p.ended[i-1].end > offset || p.ended[i].end <= offset {
+		i = sort.Search(len(p.ended), func(i int) bool { return p.ended[i].end > offset })
+	}
+	p.found = i
+	return i
 }
 
 // find returns the transaction of a data batch if it has ended. Otherwise open reports that it
@@ -205,6 +215,9 @@ func (l *txnLedger) trim(below int64, limit int, keep *abortset.Batch) {
 	for id, p := range l.producers {
 		// Where markers are missing, open transactions would pile up although their batches have been decided.
 		p.hasOpen = p.hasOpen && (p.last >= below || id == keep.ProducerID)
+		if id != keep.ProducerID { // retain would do the same, but slowly
+			p.ended = slices.Delete(p.ended, 0, p.firstAfter(below-1))
+		}
 	}
 	for round := range rounds {
 		shortest := int64(1) << (3 * round)

@@ -130,6 +130,8 @@ type waitLimit struct {
 	count int // of txns, as of the latest trim
 	// The batches below trustedBelow do not wait, because no read gets beyond it.
 	trustedBelow int64
+	// listsUsed is set once the lists have decided any batch. Until then, an audit could find nothing.
+	listsUsed bool
 	// reread has the batches that are read a second time, because their list contradicts a marker after a gap.
 	reread gap
 }
@@ -137,17 +139,32 @@ type waitLimit struct {
 // observeBatches applies a response once the ledger has it. Like observeList, it may be repeated.
 func (l *waitLimit) observeBatches(r *listedResponse, ledger *txnLedger) {
 	sb, from := &r.batches, r.from
-	firstOpen := ledger.firstOpen()
-	for i := range sb.headers {
+	firstOpen := indexOf(sb.headers, ledger.firstOpen())
+	followed := 0 // the waits that a later batch can change
+	for t := range l.all {
+		if !t.ended || t.end > from {
+			followed++
+		}
+	}
+
+	for i := 0; i < len(sb.headers); i++ {
+		if followed == 0 && i < firstOpen { // usually most of a response
+			i = firstOpen - 1
+			continue
+		}
 		h := &sb.headers[i]
 		if h.Kind == abortset.Plain || h.Kind == abortset.OtherControl {
 			continue
 		}
 		known := false
 		for _, t := range l.txns[h.ProducerID] {
+			wasOpen := !t.ended
 			known = t.follow(h, from) || known
+			if wasOpen && t.ended {
+				followed--
+			}
 		}
-		if known || h.BaseOffset < firstOpen || !sb.needsMarker(i) {
+		if known || i < firstOpen || !sb.needsMarker(i) {
 			continue
 		}
 		if _, open := ledger.find(h); open {

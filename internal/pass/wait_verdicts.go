@@ -51,7 +51,7 @@ func (w *MarkerWait) decide(o *Options, fresh *scannedBatches, r *listedResponse
 		var decided scannedBatches
 		decided, *sb = sb.split(w.judge(sb, sb == fresh, res))
 		decided.appendTo(o, res)
-		if w.limit != nil && o.Audit != nil {
+		if w.limit != nil && w.limit.listsUsed && o.Audit != nil {
 			decided.auditInto(o.Audit, res)
 		}
 		if sb != fresh {
@@ -294,6 +294,7 @@ func (w *MarkerWait) judgeAcrossGap(sb *scannedBatches, i int, t *txn, res *Resu
 
 // listVerdict drops batch i if its own list or any other has its transaction.
 func (w *MarkerWait) listVerdict(sb *scannedBatches, i int, res *Result) abortset.Verdict {
+	w.limit.listsUsed = true
 	if sb.verdicts[i] == abortset.Drop {
 		return abortset.Drop
 	}
