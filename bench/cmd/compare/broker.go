@@ -83,9 +83,9 @@ func (c *comparison) skipUnserved(ctx context.Context) error {
 
 // writeSegments creates the topics that are written as segment files. It restarts the broker,
 // so nothing else may use it meanwhile.
-func (c *comparison) writeSegments(ctx context.Context) error {
+func (c *comparison) writeSegments(ctx context.Context, network workload.Network) error {
 	var shapes []dataset.Shape
-	for _, w := range c.workloads {
+	for _, w := range c.workloadsOn(network) {
 		if w.Shape.Producers > 0 {
 			shapes = append(shapes, c.shapes(w)...)
 		}

@@ -32,15 +32,16 @@ type comparison struct {
 
 // fill writes the backlogs that the selected clients read.
 func (c *comparison) fill(ctx context.Context, network workload.Network) error {
-	if network == workload.Loopback {
-		prepare := c.writeSegments
-		if c.brokers != "" {
-			prepare = c.skipUnserved
-		}
-		if err := prepare(ctx); err != nil {
-			return err
-		}
+	var err error
+	if network == workload.Loopback && c.brokers != "" {
+		err = c.skipUnserved(ctx)
+	} else {
+		err = c.writeSegments(ctx, network)
 	}
+	if err != nil {
+		return err
+	}
+
 	group, ctx := errgroup.WithContext(ctx)
 	group.SetLimit(4)
 	seen := map[dataset.Shape]bool{}

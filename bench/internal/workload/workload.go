@@ -75,10 +75,15 @@ func links() []Workload {
 	varied.Name += "-varied"
 	varied.Title = "20 ms, one partition, 100 B and 10 kB"
 	varied.Shape = dataset.Shape{Partitions: 1, Codec: "none", ValueBytes: 10_000, BatchRecords: 50, Records: 969_600, Varied: true} // 192 MB
+	txns := row(TCP, 20, 1, 240, 0.1)
+	txns.Name += "-txn"
+	txns.Title += ", transactions of 1 MB"
+	txns.Shape.Aborted = 10
+	txns.Shape.Producers = 4
 	return []Workload{
 		row(TCP, 2, 1, 480, 0.25), row(TCP, 20, 1, 240, 0.1), row(TCP, 100, 1, 96, 0.075),
 		row(TCP, 2, 12, 480, 0.25), row(TCP, 20, 12, 240, 0.1), row(TCP, 100, 12, 96, 0.075),
-		varied,
+		varied, txns,
 		row(Autotuned, 2, 1, 960, 0.5), row(Autotuned, 20, 1, 480, 0.25), row(Autotuned, 100, 1, 240, 0.15), row(Autotuned, 100, 12, 240, 0.5),
 	}
 }
