@@ -40,39 +40,45 @@ func (f *fetcher) planActive(snap *fetchsched.Snapshot, scope fetchsched.Scope) 
 		f.planTargets = nil
 	}
 	f.planTargets = slices.Grow(f.planTargets[:0], len(f.planParts))
+	if f.c.budget.Undecided() > 0 {
+		f.assignTurns(snap.PartitionBytes)
+	}
 	empty := f.schedule.NewPlan(scope, len(f.parked.byKey) > 0)
 	if empty.Focused() {
-		f.planParts = slices.DeleteFunc(f.planParts, func(p *partition.State) bool { return p.StalledSince().IsZero() })
-	}
-	turns := int(f.c.budget.UndecidedSpare() / snap.PartitionBytes)
-	empty.LimitTurns(turns)
-	if empty.Focused() || (turns < len(f.planParts) && f.c.budget.Undecided() > 0) {
-		longestWaitsFirst(f.planParts)
+		f.planParts = longestWaits(f.planParts, (*partition.State).StalledSince)
 	}
 	return f.offerActive(snap.Now, empty)
 }
 
-// longestWaitsFirst sorts the stalled partitions among their places. In the fetch order, one whose marker has just come
-// could precede those that have had no turn.
-func longestWaitsFirst(parts []*partition.State) {
-	type wait struct {
-		p     *partition.State
-		since time.Time
+// If many waits grew in step, they would use up the room together, and each would download the rest of its transaction
+// twice. So a request may fill only a part of the room that is left, and the longest waits get that.
+const (
+	turnShare = 4 // the part is a quarter
+	minTurns  = 4 // with fewer, the round trips would cost more than the second download
+)
+
+// assignTurns leaves the fetch order as it is, because a partition that stayed in front could fill every response.
+func (f *fetcher) assignTurns(partitionBytes int64) {
+	turns := max(minTurns, int(f.c.budget.UndecidedRoom(false)/turnShare/partitionBytes))
+	for i, p := range longestWaits(f.planParts, (*partition.State).GrowingSince) {
+		p.SetTurn(i < turns)
 	}
-	var waits []wait
-	var places []int
-	for i, p := range parts {
-		if since := p.StalledSince(); !since.IsZero() {
-			waits = append(waits, wait{p, since})
-			places = append(places, i)
+}
+
+// longestWaits returns the partitions whose time is not zero, with the earliest first. In the fetch order, one whose
+// marker has just come could precede those that have had no turn.
+func longestWaits(parts []*partition.State, timeOf func(*partition.State) time.Time) (waiting []*partition.State) {
+	since := make(map[*partition.State]time.Time)
+	for _, p := range parts {
+		if at := timeOf(p); !at.IsZero() {
+			since[p] = at
+			waiting = append(waiting, p)
 		}
 	}
-	slices.SortFunc(waits, func(a, b wait) int {
-		return cmp.Or(a.since.Compare(b.since), cmp.Compare(a.p.Key().Partition, b.p.Key().Partition)) // a coarse clock has ties
+	slices.SortFunc(waiting, func(p, q *partition.State) int {
+		return cmp.Or(since[p].Compare(since[q]), cmp.Compare(p.Key().Partition, q.Key().Partition)) // a coarse clock has ties
 	})
-	for i, place := range places {
-		parts[place] = waits[i].p
-	}
+	return waiting
 }
 
 // offerActive offers the partitions that planActive has collected to an empty plan.

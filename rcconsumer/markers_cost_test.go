@@ -2,6 +2,7 @@ package rcconsumer_test
 
 import (
 	"fmt"
+	"slices"
 	"testing"
 	"time"
 
@@ -147,9 +148,9 @@ func TestCopyWaitsForAnLSOAtReadCommitted(t *testing.T) {
 // The new leader has lost the unstable batches, and has others at their offsets.
 func TestNewLeaderVoidsTheCopies(t *testing.T) {
 	rctest.WithEnv(t, 2, 1, func(t *testing.T, env *rctest.Env) {
-		env.MoveTopicPartition(rctest.Topic, 0, 0)
+		require.NoError(t, env.MoveTopicPartition(rctest.Topic, 0, 0))
 		c, _ := withCopies(t, env)
-		env.MoveTopicPartition(rctest.Topic, 0, 1)
+		require.NoError(t, env.MoveTopicPartition(rctest.Topic, 0, 1))
 		c.ForceMetadataRefresh()
 		rctest.RequireEmptyPoll(t, c, time.Minute)
 		env.Stub(0, recordOf(0, 7), batchtest.Commit(1, 7), recordOf(2, 8), batchtest.Abort(3, 8), batchtest.Data(4, 4))
@@ -190,6 +191,64 @@ func TestWaitsTakeTurnsAtTheRoom(t *testing.T) {
 		rctest.Read(t, c, 12*81)
 		require.Less(t, download(env, 12*len(log.Bytes())), 1.05)
 		require.Less(t, env.Elapsed(), time.Second)
+	})
+}
+
+// The turns take longer than pass.MaxWaitTime. No list has the aborted transactions.
+func TestWaitForATurnDoesNotCount(t *testing.T) {
+	const partitions = 40
+	rctest.WithEnv(t, 1, partitions, func(t *testing.T, env *rctest.Env) {
+		log := longTxn(20, 10_000, batchtest.Abort)
+		for p := range int32(partitions) {
+			env.Stub(p, log...)
+		}
+		env.Update(func() { env.FetchDelay = 300 * time.Millisecond })
+		c := env.Consumer(rctest.FirstPartitions(partitions), rcconsumer.BufferBytes(4<<20), kgo.FetchMaxPartitionBytes(50_000), rcconsumer.ReplicaFetchBytes(50_000))
+		require.Equal(t, slices.Repeat([]int64{21}, partitions), rctest.ReadOffsets(t, c, partitions))
+		require.Greater(t, env.Elapsed(), pass.MaxWaitTime)
+	})
+}
+
+func TestFailingPartitionsKeepNoTurn(t *testing.T) {
+	const partitions, failing = 10, 5
+	inBothModes(t, partitions, func(t *testing.T, env *rctest.Env, mode kgo.Opt) {
+		blank := func(pf rctest.PartitionFetch, serve rctest.Serve) *kmsg.FetchResponseTopicPartition {
+			if pf.Offset > 0 {
+				return rctest.EmptyPartition(-1, -1)
+			}
+			return serve(pf.Offset)
+		}
+		for p := range int32(partitions) {
+			stub := env.Stub(p, longTxn(30, 100_000, batchtest.Commit)...)
+			if p < failing {
+				env.Update(func() { stub.Distort = blank })
+			}
+		}
+		env.Update(func() { env.FetchDelay = 20 * time.Millisecond })
+		c := env.Consumer(rctest.FirstPartitions(partitions), mode, rcconsumer.BufferBytes(24<<20))
+		rctest.Read(t, c, (partitions-failing)*31)
+		require.Less(t, env.Elapsed(), 2*time.Second)
+	})
+}
+
+// Each response has room for one partition, and partition 0 has more than a few records.
+func TestTurnsKeepTheFetchOrder(t *testing.T) {
+	const partitions = 9
+	inBothModes(t, partitions, func(t *testing.T, env *rctest.Env, mode kgo.Opt) {
+		plain := env.Stub(0)
+		for p := int32(1); p < partitions; p++ {
+			env.Stub(p, longTxn(40, 100_000, batchtest.Commit)...)
+		}
+		env.Update(func() { env.FetchDelay = 50 * time.Millisecond })
+		c := env.Consumer(rctest.FirstPartitions(partitions), mode, rcconsumer.BufferBytes(2<<20), kgo.FetchMaxBytes(120_000))
+		for first := int64(0); first < 600; first += 150 {
+			env.AppendLog(plain, batchtest.Data(first, first+149).Size(1000))
+			written := env.Elapsed()
+			for n := 0; n < 150; {
+				n += len(slices.DeleteFunc(rctest.Poll(c, time.Second).Records(), func(r *kgo.Record) bool { return r.Partition > 0 }))
+				require.Less(t, env.Elapsed()-written, time.Second)
+			}
+		}
 	})
 }
 

@@ -209,7 +209,7 @@ func TestBriefErrorEndsNoWait(t *testing.T) {
 func TestIdleBrokerWithTheOnlySlotStopsNoTimer(t *testing.T) {
 	rctest.WithEnv(t, 2, 2, func(t *testing.T, env *rctest.Env) {
 		for p := range int32(2) {
-			env.MoveTopicPartition(rctest.Topic, p, p)
+			require.NoError(t, env.MoveTopicPartition(rctest.Topic, p, p))
 		}
 		stub := env.Stub(0, longTxn(100, 100, batchtest.Commit)...)
 		env.Stub(1)

@@ -256,6 +256,7 @@ func TestRealRunbookConfirmsAndRewinds(t *testing.T) {
 	}
 	confirm("rcc lag -g billing", cli.ExitOK, "deleted")
 	confirm("rcc check audit orders --replicas", cli.ExitOK, "0 findings")
+	confirm("rcc count orders", cli.ExitOK, "COMMITTED")
 	producer := in.cluster.Producer(t, kafkatest.ProducerConfig{TransactionalID: kafkatest.Name(t)})
 	producer.Produce(t, in.topic, 1, kafkatest.Values("open"))
 	confirm("rcc txn blocked orders", cli.ExitFindings, "running")

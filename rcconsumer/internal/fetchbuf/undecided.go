@@ -55,16 +55,6 @@ func (b *Budget) UndecidedRoom(begins bool) int64 {
 // Undecided returns the bytes of the undecided batches.
 func (b *Budget) Undecided() int64 { return b.undecided.Load() }
 
-// UndecidedSpare returns the bytes by which all waits may still grow at once. The other half of the room is for
-// one wait at a time, so that it can reach its marker.
-func (b *Budget) UndecidedSpare() int64 {
-	spare := (b.undecidedExtra()+b.limit/2)/2 - b.undecided.Load()
-	if b.waits != nil {
-		spare = min(spare, b.waits.limit/2-b.waits.used.Load())
-	}
-	return spare
-}
-
 // RecordShortage notes that a wait has found no room for its batches.
 func (b *Budget) RecordShortage() { b.shortageCounter().Add(1) }
 

@@ -54,11 +54,6 @@ func (m *markerReads) focused() bool { return m.focusLeft > 0 && !m.fruitless &&
 // Focused reports whether the plan has only the first stalled partitions. Offer those first that have waited longest.
 func (pl *Plan) Focused() bool { return pl.focused }
 
-// LimitTurns lets only n partitions with Partition.NeedsTurn join the plan, or at least one. If all of them grew in
-// step, they would use up the room together, and each would download the rest of its transaction twice. Offer those
-// first that have waited longest.
-func (pl *Plan) LimitTurns(n int) { pl.maxTurns = max(1, n) }
-
 // mayExceedBudget reports whether a MarkerRead is admitted beyond BufferBytes. Only one such response may
 // stay in the buffer, until an ordinary request has shown that the budget has room again.
 func (m *markerReads) mayExceedBudget() bool { return !m.fruitless && m.bufferedBytes == 0 }

@@ -48,8 +48,6 @@ type Partition struct {
 	Waits bool
 	// LookAheadAt is when it will need a look-ahead, unless a response brings its marker first. It may be zero.
 	LookAheadAt time.Time
-	// NeedsTurn is set if its next response would mostly add to the waiting batches; see Plan.LimitTurns.
-	NeedsTurn bool
 	// Stalled is set if it has nothing for a poll before a marker that may be far away; see marker_read.go.
 	Stalled bool
 	// Overdue is set if it has a backlog, and a wait for markers has held back records of an earlier response.
@@ -101,10 +99,9 @@ type Plan struct {
 	// With leavesStalled, a request for live partitions leaves the stalled ones to a MarkerRead.
 	leavesStalled bool
 	focused       bool // it is a MarkerRead for at most focusPartitions
-	maxTurns      int  // 0 is no limit
 
 	// Of the selected partitions:
-	partitions, backlogs, unknownEnds, turns              int
+	partitions, backlogs, unknownEnds                     int
 	lookAheadAt                                           time.Time // the first; zero if none
 	batchBytes                                            int64     // the largest
 	earned                                                int64     // the lowest
@@ -166,8 +163,6 @@ func (pl *Plan) Add(p *Partition) (selected bool) {
 		// read_committed a look-ahead would never reach its marker.
 		pl.skippedLookAhead = pl.skippedLookAhead || p.LookAhead
 		return false
-	case p.NeedsTurn && pl.maxTurns > 0 && pl.turns == pl.maxTurns:
-		return false
 	case p.Probe && pl.noProbe:
 		// A long series of probes would keep all other partitions waiting.
 		pl.postponedProbe = true
@@ -186,9 +181,6 @@ func (pl *Plan) Add(p *Partition) (selected bool) {
 	}
 	if p.EndUnknown {
 		pl.unknownEnds++
-	}
-	if p.NeedsTurn {
-		pl.turns++
 	}
 	if !p.LookAheadAt.IsZero() && (pl.lookAheadAt.IsZero() || p.LookAheadAt.Before(pl.lookAheadAt)) {
 		pl.lookAheadAt = p.LookAheadAt

@@ -69,7 +69,7 @@ func (p *State) offerLocked(broker int32, now time.Time, plan *fetchsched.Plan) 
 	}
 
 	p.planned = false
-	if !p.fetchableLocked(now) || p.readsAheadLocked() {
+	if !p.fetchableLocked(now) || p.readsAheadLocked() || p.awaitsTurnLocked() {
 		return Target{}, Skipped
 	}
 
@@ -107,7 +107,6 @@ func (p *State) scheduleInputLocked() fetchsched.Partition {
 		Waits:           p.cursor.Wait().Pending(),
 		LookAheadAt:     p.cursor.Wait().LookAheadAt(),
 		Stalled:         p.stalledLocked(),
-		NeedsTurn:       p.needsTurnLocked(),
 		ResponseAwaited: p.mustConfirmStartLocked() || endAwaited,
 		BatchBytes:      p.extent.BatchBytes(),
 		Earned:          p.earnedLocked(),

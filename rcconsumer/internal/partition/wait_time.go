@@ -47,15 +47,15 @@ func (p *State) Tick(elapsed time.Duration) (waits bool) {
 	return true
 }
 
-// waitTimeRunsLocked reports whether anything but the application keeps the partition from reading on. Otherwise a
-// slow handler would have the lists decide a transaction whose marker is one response away.
+// waitTimeRunsLocked reports whether anything but a lack of room keeps the partition from reading on. Otherwise a
+// slow handler, or other waits, would have the lists decide a transaction whose marker is one response away.
 func (p *State) waitTimeRunsLocked() bool {
 	end := p.pos.LastStableOffset
 	if p.cursor.Wait().WantsLookAhead() {
 		end = p.pos.HighWatermark
 	}
 	switch {
-	case p.paused():
+	case p.paused(), p.awaitsTurnLocked():
 		return false
 	case !p.cursor.ExpectsData(end), p.failures.fetch.Active(), p.fetcher == nil:
 		return true // room would not help
