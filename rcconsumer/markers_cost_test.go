@@ -29,9 +29,11 @@ func inBothModes(t *testing.T, partitions int32, test func(*testing.T, *rctest.E
 // download returns the record bytes of all responses, relative to the size of the logs.
 func download(env *rctest.Env, logBytes int) float64 {
 	var n int64
-	for _, f := range env.FetchesSince(0) {
-		n += int64(f.Bytes)
-	}
+	env.Locked(func() { // a long poll may be ending
+		for _, f := range env.Fetches {
+			n += int64(f.Bytes)
+		}
+	})
 	return float64(n) / float64(logBytes)
 }
 
