@@ -131,8 +131,6 @@ func (g *group) startFetching(ctx context.Context, offsets map[string]map[int32]
 			}
 			if o != s.offset {
 				g.checkAdjustedStart(k, kgoopt.ParseOffset(o), s)
-			} else if !s.recreated {
-				g.c.report.checkStart(o) // kgo.AdjustFetchOffsetsFn may have kept the start option
 			}
 			g.startPartition(k, o, s)
 		}

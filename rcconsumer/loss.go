@@ -4,7 +4,6 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"example.com/readcommitted/rcconsumer/internal/partition"
@@ -91,15 +90,6 @@ func (r *reporter) loss(k partition.Key, loss partition.Loss) {
 func (r *reporter) lossEvent(cause LossCause, details ...any) {
 	r.losses.add(cause)
 	r.warnAlways(string(cause), lossMessages[cause], append([]any{"loss", string(cause)}, details...)...)
-}
-
-// checkStart warns once of a start that is probably a mistake. kgo documents that NoResetOffset starts at the beginning, but
-// it starts at the end. We keep that, because it cannot be told from NoResetOffset().AtEnd().
-func (r *reporter) checkStart(start kgo.Offset) {
-	if start == kgo.NoResetOffset() && !r.warnedOfStart.Swap(true) {
-		r.warnAlways("start", "with kgo.NoResetOffset(), a partition without a commit starts at its end and skips its records; add .AtStart(), "+
-			"or if you want the end, set both kgo.ConsumeResetOffset(kgo.NoResetOffset()) and kgo.ConsumeStartOffset(kgo.NewOffset().AtEnd())")
-	}
 }
 
 // observeCluster takes a Metadata response, which may be nil.

@@ -4,7 +4,6 @@ import (
 	"context"
 	"log/slog"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -18,10 +17,9 @@ type reporter struct {
 	cfg         *config
 	hasPollHook bool // it spares each poll the type assertions
 
-	losses        lossCounts
-	defaultLog    defaultLog
-	warnedOfStart atomic.Bool
-	usedOutcomes  sync.Map // its keys are of type stated.Outcome
+	losses       lossCounts
+	defaultLog   defaultLog
+	usedOutcomes sync.Map // its keys are of type stated.Outcome
 }
 
 func (r *reporter) pollStart(ctx context.Context) {

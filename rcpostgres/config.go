@@ -94,8 +94,8 @@ func settingsOf[Tx any](cfg *Config[Tx], opts []kgo.Opt) (settings, error) {
 	return s, err
 }
 
-// readOffsets reads the start and the reset offset apart. In kgo, each defaults to the other, so kgo.NoResetOffset alone
-// would start a new group at the end, and a start at the end would skip readable records after retention.
+// readOffsets reads the start and the reset offset apart. In kgo, each defaults to the other, so a start at the end
+// would skip readable records after retention.
 func (s *settings) readOffsets() error {
 	logStart := kgo.NewOffset().AtStart()
 	forStart, startErr := rcconsumer.ReadOpts(append(s.opts, kgo.ConsumeResetOffset(logStart))...)

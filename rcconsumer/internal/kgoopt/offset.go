@@ -71,6 +71,12 @@ func SaturatingAdd(offset, distance int64) int64 {
 // ParseOffset extracts the fields of o. kgo.Offset is opaque but comparable, so
 // each flag is detected by setting it on a copy and comparing the copy with o.
 func ParseOffset(o kgo.Offset) Offset {
+	if o == kgo.NoResetOffset() {
+		// kgo's godoc says that this starts at the beginning, but kgo starts at the end, and skips the whole log.
+		// NoResetOffset().AtEnd() is the same value.
+		o = o.AtStart()
+	}
+
 	eo := o.EpochOffset()
 	s := Offset{At: eo.Offset, Epoch: eo.Epoch}
 	s.Relative, s.Lookback = hiddenFields(o)

@@ -33,7 +33,7 @@ func TestParseOffset(t *testing.T) {
 		{"after time zero", o().AfterMilli(0), Offset{At: 0, ByTime: true, Epoch: -1}},
 		{"after a time, undone by relative", o().AfterMilli(1000).Relative(2), Offset{At: 1000, Relative: 2, Epoch: -1}},
 		{"committed", o().AtCommitted(), Offset{At: AtCommitted, NoReset: true, Epoch: -1}},
-		{"no reset", kgo.NoResetOffset(), Offset{At: AtEnd, NoReset: true, Epoch: -1}},
+		{"no reset", kgo.NoResetOffset(), Offset{At: AtStart, NoReset: true, Epoch: -1}},
 		{"no reset at an offset", kgo.NoResetOffset().At(9), Offset{At: 9, NoReset: true, Epoch: -1}},
 		{"no reset after a time", o().AtCommitted().AfterMilli(9), Offset{At: 9, ByTime: true, NoReset: true, Epoch: -1}},
 		{"rewind", kgo.RewindOffset(d), Offset{At: AtRewind, Lookback: d, Epoch: -1}},
