@@ -33,7 +33,7 @@ func TestWhichStartOffsetsAreCommitted(t *testing.T) {
 		"the log start":       {nil, -1},
 		"turned off":          {[]kgo.Opt{startAtEnd, rcconsumer.CommitStartOffset(false)}, -1},
 		"manual":              {[]kgo.Opt{startAtEnd, rctest.ManualCommit}, -1},
-		"marks":               {[]kgo.Opt{startAtEnd, kgo.AutoCommitMarks()}, -1},
+		"marks":               {[]kgo.Opt{startAtEnd, kgo.AutoCommitMarks()}, 3},
 		"commits like kgo's":  {[]kgo.Opt{startAtEnd, rcconsumer.CommitThroughMarkers(false)}, -1},
 		"a transactional one": {[]kgo.Opt{startAtEnd, kgo.TransactionalID("tx"), rcconsumer.CommitStartOffset(true)}, -1},
 	} {

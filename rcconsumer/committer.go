@@ -82,9 +82,8 @@ func (c *config) commitsStart() bool {
 	case c.commitStart != nil:
 		return *c.commitStart
 	default:
-		// An application that marks or commits by itself, or wants kgo's commits, expects none that it has not asked
-		// for.
-		return !c.commitRecordsOnly && (c.commitMode == commitPlain || c.commitMode == commitGreedy || c.session)
+		// An application that commits by itself, or wants kgo's commits, expects none that it has not asked for.
+		return !c.commitRecordsOnly && (c.commitMode.isAutomatic() || c.session)
 	}
 }
 

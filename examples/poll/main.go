@@ -36,9 +36,8 @@ func main() {
 func serve(ctx context.Context, handle func(*kgo.Record) error, opts ...kgo.Opt) error {
 	consumer, err := rcconsumer.New(append([]kgo.Opt{
 		kgo.ConsumerGroup("billing"), kgo.ConsumeTopics("orders"),
-		kgo.AutoCommitMarks(),              // commit only marked records
-		rcconsumer.CommitStartOffset(true), // and a new group's start, so that a restart skips nothing
-		kgo.BlockRebalanceOnPoll(),         // keep a partition while its records are handled
+		kgo.AutoCommitMarks(),      // commit only marked records
+		kgo.BlockRebalanceOnPoll(), // keep a partition while its records are handled
 	}, opts...)...)
 	if err != nil {
 		return err
