@@ -38,7 +38,8 @@ func (c *Consumer) CommitMarkedOffsets(ctx context.Context) error {
 // CommitRecords synchronously commits the given records and all earlier records
 // of their partitions, and returns the first error. The commit advances past the
 // markers and aborted data that follow the last record. Records below the
-// committed offset have no effect.
+// committed offset have no effect. Nor has a polled record that was passed to Produce,
+// which overwrites its offset; a later record of its partition covers it.
 //
 // A partition that this member no longer owns, or whose committed offset it has
 // not fetched since the assignment, is rejected with REBALANCE_IN_PROGRESS. That
@@ -52,7 +53,7 @@ func (c *Consumer) CommitRecords(ctx context.Context, rs ...*kgo.Record) error {
 	if c.group == nil {
 		return c.cl.CommitRecords(ctx, rs...)
 	}
-	pending, stale := c.group.committer.offsetsForRecords(rs)
+	pending, stale := c.group.committer.offsetsForRecords(c.withoutProduced(rs))
 	return cmp.Or(c.group.committer.commitAndWait(ctx, pending), stale)
 }
 
@@ -119,7 +120,8 @@ func (c *Consumer) usesMarks() bool {
 //
 // Marks never move backward. A record ahead of the current position, such as one
 // returned before a seek or in an earlier assignment, is ignored. So is a record
-// of a topic that has since been recreated, which is logged as a warning.
+// that was passed to Produce, and one of a topic that has since been recreated, which
+// is logged as a warning.
 //
 // If a record's Context is from kgo.PreCommitFnContext, that function sets the
 // metadata of its partition's commits, automatic ones included, until the next mark.
@@ -129,7 +131,7 @@ func (c *Consumer) MarkCommitRecords(rs ...*kgo.Record) {
 	if !c.usesMarks() {
 		return
 	}
-	for r := range partition.HighestPerLog(rs) {
+	for r := range partition.HighestPerLog(c.withoutProduced(rs)) {
 		if p := c.partition(r.Topic, r.Partition); p != nil && !p.MarkRecord(r) {
 			c.group.committer.logOldMark(p.Key(), r.Offset+1)
 		}

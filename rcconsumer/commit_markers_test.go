@@ -154,7 +154,7 @@ func TestNoBackgroundCommitBeforeFirstCommit(t *testing.T) {
 				env.ProduceAborted("a")
 				produceCommitted(env, "b")
 				env.ProduceAborted("c")
-				c := env.JoinedConsumer(opt)
+				c := env.JoinedConsumer(opt, rcconsumer.CommitStartOffset(false))
 				time.Sleep(2 * rctest.CommitInterval)
 				rctest.PollBuffered(t, c, 0)
 				time.Sleep(2 * rctest.CommitInterval)

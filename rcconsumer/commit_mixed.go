@@ -108,10 +108,10 @@ func isMemberError(code int16) bool {
 	return hasErrorCode(kerr.ErrorForCode(code), kerr.StaleMemberEpoch, kerr.UnknownMemberID, kerr.IllegalGeneration)
 }
 
-// mixedResult holds the offsets that sendMixed has settled.
+// mixedResult holds the offsets that sendMixed and sendExcess have settled.
 type mixedResult struct {
 	settledOffsets
-	last *kmsg.OffsetCommitResponse // nil if sendMixed got no response
+	last *kmsg.OffsetCommitResponse // nil if they got no response
 }
 
 // addTo adds the offsets to the result of kgo's commit. resp may be nil.

@@ -21,6 +21,7 @@ type commitRequest struct {
 	committer *committer
 	offsets   pendingOffsets
 	auto      bool // a periodic commit
+	renews    bool // all offsets are renewals
 
 	// Set by preCommit:
 	topicIDs   map[string]topicid.ID                // see pendingOffsets.topicIDs
@@ -210,11 +211,12 @@ func (cr *commitRequest) preCommit(ctx context.Context, req *kmsg.OffsetCommitRe
 		}
 	}
 
-	if userFn != nil {
+	if userFn != nil && !cr.renews {
 		if err := userFn(req); err != nil {
 			return err
 		}
 	}
+	cr.addFirstCounts(req)
 	for k, rp := range offsetsIn(req) {
 		cr.offsets.recordSent(k, rp.Offset)
 	}
@@ -224,12 +226,29 @@ func (cr *commitRequest) preCommit(ctx context.Context, req *kmsg.OffsetCommitRe
 		return err
 	}
 
+	if cr.renews {
+		if err := cr.useCurrentCommits(ctx, req); err != nil {
+			return err
+		}
+	}
+
 	// This is the last step before sending: it needs the verdicts, and userFn may have changed the offsets.
 	cr.keepOwned(req)
-	err := cr.sendMixed(ctx, req)
+	err := cr.sendExcess(ctx, req)
+	if err == nil {
+		err = cr.sendMixed(ctx, req)
+	}
 	cr.restored = restored
 	cr.sent = slices.Clone(req.Topics)
 	return err
+}
+
+func (cr *commitRequest) addFirstCounts(req *kmsg.OffsetCommitRequest) {
+	for _, t := range req.Topics {
+		for i := range t.Partitions {
+			t.Partitions[i].Metadata = cr.committer.c.group.withFirstCount(t.Topic, t.Partitions[i].Metadata, req.MemberID)
+		}
+	}
 }
 
 // annotate lets the function of a mark set the metadata of rp, which is in topic t of req. fn may be nil.

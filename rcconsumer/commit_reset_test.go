@@ -117,12 +117,12 @@ func TestResetThatSkipsRecordsIsCommittedOnlyOnRequest(t *testing.T) {
 		seek bool
 		want int64
 	}{
-		"marks":                   {[]kgo.Opt{kgo.AutoCommitMarks()}, false, 10},
-		"manual":                  {[]kgo.Opt{rctest.ManualCommit}, false, 10},
-		"marks, after a seek":     {[]kgo.Opt{kgo.AutoCommitMarks()}, true, 50},
-		"auto, without the start": {[]kgo.Opt{rcconsumer.CommitStartOffset(false)}, false, 10},
-		"auto":                    {nil, false, 100},
-		"marks, with the start":   {[]kgo.Opt{kgo.AutoCommitMarks(), rcconsumer.CommitStartOffset(true)}, false, 100},
+		"marks, without the start": {[]kgo.Opt{kgo.AutoCommitMarks(), rcconsumer.CommitStartOffset(false)}, false, 10},
+		"manual":                   {[]kgo.Opt{rctest.ManualCommit}, false, 10},
+		"marks, after a seek":      {[]kgo.Opt{kgo.AutoCommitMarks(), rcconsumer.CommitStartOffset(false)}, true, 50},
+		"auto, without the start":  {[]kgo.Opt{rcconsumer.CommitStartOffset(false)}, false, 10},
+		"auto":                     {nil, false, 100},
+		"marks":                    {[]kgo.Opt{kgo.AutoCommitMarks()}, false, 100},
 	} {
 		t.Run(name, func(t *testing.T) {
 			rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
@@ -164,11 +164,11 @@ func TestResetBelowTheCommitIsCommittedAtOnce(t *testing.T) {
 	}{
 		"auto":                 {nil, 0},
 		"greedy":               {[]kgo.Opt{kgo.GreedyAutoCommit()}, 0},
-		"marks":                {[]kgo.Opt{kgo.AutoCommitMarks(), on}, 0},
-		"marks, to the end":    {[]kgo.Opt{kgo.AutoCommitMarks(), on, toEnd}, 10},
+		"marks":                {[]kgo.Opt{kgo.AutoCommitMarks()}, 0},
+		"marks, to the end":    {[]kgo.Opt{kgo.AutoCommitMarks(), toEnd}, 10},
 		"manual":               {[]kgo.Opt{rctest.ManualCommit, on}, 0},
 		"commits like kgo's":   {[]kgo.Opt{rcconsumer.CommitThroughMarkers(false), on}, 0},
-		"marks, by default":    {[]kgo.Opt{kgo.AutoCommitMarks()}, 100},
+		"marks, turned off":    {[]kgo.Opt{kgo.AutoCommitMarks(), rcconsumer.CommitStartOffset(false)}, 100},
 		"manual, by default":   {[]kgo.Opt{rctest.ManualCommit}, 100},
 		"a transactional one":  {[]kgo.Opt{kgo.TransactionalID("tx"), on}, 100},
 		"a policy of no reset": {[]kgo.Opt{kgo.ConsumeResetOffset(kgo.NoResetOffset())}, 100},

@@ -89,18 +89,24 @@ func (c *config) commitsStart() bool {
 
 func (cm *committer) wakeup() { notify.Signal(cm.wake) }
 
-// run commits at the auto-commit interval, and start offsets as soon as they are known.
+// run commits at the auto-commit interval, start offsets as soon as they are known, and renewals.
 func (cm *committer) run(ctx context.Context) {
 	t := time.NewTicker(cm.c.cfg.commitInterval)
 	defer t.Stop()
+	renewals := time.NewTicker(renewalCheckInterval)
+	defer renewals.Stop()
 	for {
 		select {
 		case <-t.C:
+		case <-renewals.C:
+			cm.renew(ctx, 0)
+			continue
 		case <-cm.wake:
 			cm.commitStarts(ctx)
 			continue
 		case done := <-cm.flush:
 			cm.commitStarts(ctx)
+			cm.renew(ctx, 0)
 			close(done)
 			continue
 		case <-ctx.Done():
@@ -135,10 +141,11 @@ func (cm *committer) commitStarts(ctx context.Context) {
 	}
 }
 
-// awaitStarts waits until run has tried to commit the start offsets, or ctx is done. A session
+// awaitStarts waits until run has tried to commit the start offsets and renewals, or ctx is done. A session
 // cannot abandon a commit, so it must not send one from a group callback.
 func (cm *committer) awaitStarts(ctx context.Context) {
-	if len(cm.gather(partition.SelectStart)) == 0 {
+	renews := cm.c.group.isLeaving() && len(cm.dueRenewals()) > 0 // otherwise the next owner does
+	if !renews && len(cm.gather(partition.SelectStart)) == 0 {
 		return
 	}
 	done := make(chan struct{})
@@ -195,6 +202,10 @@ func (cm *committer) autoCommitCallback(pending pendingOffsets) commitFunc {
 	if fn := cm.c.cfg.onAutoCommit; fn != nil {
 		return fn
 	}
+	return cm.logFailure(pending)
+}
+
+func (cm *committer) logFailure(pending pendingOffsets) commitFunc {
 	return func(_ *Consumer, _ *kmsg.OffsetCommitRequest, resp *kmsg.OffsetCommitResponse, err error) {
 		if err == nil {
 			err = cmp.Or(pending.firstError(resp), firstCommitError(resp))
@@ -219,17 +230,19 @@ func (cm *committer) commitSync(ctx context.Context, pending pendingOffsets, don
 // autoCommit sends an automatic commit and waits for the response. It uses kgo's
 // asynchronous commit so that it does not block the application's CommitOffsets.
 func (cm *committer) autoCommit(ctx context.Context, pending pendingOffsets) {
-	done := cm.autoCommitCallback(pending)
-	if len(pending) == 0 {
-		return
+	if len(pending) > 0 {
+		// There is no grace, because the final commit waits for this one.
+		cm.commitAutomatically(ctx, &commitRequest{committer: cm, offsets: pending, auto: true}, 0, cm.autoCommitCallback(pending))
 	}
+}
 
-	ctx, cancel := cm.limitOptional(ctx, pending, 0) // no grace, because the final commit waits for this one
+// commitAutomatically implements autoCommit. grace is for limitOptional.
+func (cm *committer) commitAutomatically(ctx context.Context, cr *commitRequest, grace time.Duration, done commitFunc) {
+	ctx, cancel := cm.limitOptional(ctx, cr.offsets, grace)
 	defer cancel()
 
 	finished := make(chan struct{})
-	cr := &commitRequest{committer: cm, offsets: pending, auto: true}
-	cm.c.cl.CommitOffsets(cr.context(ctx), pending.offsets(), cr.onResponse(func(c *Consumer, req *kmsg.OffsetCommitRequest, resp *kmsg.OffsetCommitResponse, err error) {
+	cm.c.cl.CommitOffsets(cr.context(ctx), cr.offsets.offsets(), cr.onResponse(func(c *Consumer, req *kmsg.OffsetCommitRequest, resp *kmsg.OffsetCommitResponse, err error) {
 		defer close(finished)
 		done(c, req, resp, err)
 	}))

@@ -73,7 +73,7 @@ type groupStart struct {
 	recreated bool                  // offset is the reset policy
 }
 
-// startOf returns the committed offset, or else the start option or the reset policy.
+// startOf returns the committed offset, or else the start option, the reset policy or the log start.
 func (g *group) startOf(k partition.Key, fetched kgo.Offset) groupStart {
 	rest := g.fetchedCommits[k]
 	t := g.get(k.Topic)
@@ -85,19 +85,27 @@ func (g *group) startOf(k partition.Key, fetched kgo.Offset) groupStart {
 		return s
 	}
 	s.offset = g.c.cfg.rawStart
-	s.commit.Obsolete = s.commit.At.Offset >= 0
+	s.commit.Needed = s.commit.At.Offset >= 0
 	s.commit.At = committrack.NoOffset
 	s.recreated = t.wasRecreated(k.Partition)
-	if s.recreated {
+	switch {
+	case s.recreated:
 		// The start option was meant for the old topic. A start at the end, for example, would skip the records that
 		// were written since the recreation. The reset policy applies instead, as it does without a group.
 		s.offset = g.c.cfg.rawRestart
+	case g.c.cfg.start.IsMoving() && t.isLate(k.Partition):
+		s.offset = kgo.NewOffset().AtStart()
+		s.commit.Needed = true
 	}
 	return s
 }
 
 // startFetching starts the assigned partitions. It returns no offsets, so that kgo consumes nothing.
 func (g *group) startFetching(ctx context.Context, offsets map[string]map[int32]kgo.Offset) (map[string]map[int32]kgo.Offset, error) {
+	if err := g.inheritFirstCounts(ctx, offsets); err != nil {
+		return nil, err
+	}
+
 	starts := make(map[partition.Key]groupStart)
 	var rejected []string
 	for topic, ps := range offsets {

@@ -27,6 +27,7 @@ type groupTopic struct {
 	settledAt    time.Time  // until then, another ID corrects stale metadata; see partition.StaleFirstIDWindow
 	recreated    bool       // the member knew another ID, so the start option no longer applies
 	size         int32      // partitions of the recreated topic when it was first seen; 0 if unknown
+	firstCount   *int32     // see late_partitions.go; nil if unknown
 	resubscribed bool       // purged from kgo by resubscribe, so kgo may lack it
 	rejected     bool       // OffsetFetch has rejected kgo's ID, and resubscribe has not run since
 	purged       bool       // purged by the application and not added again
@@ -80,6 +81,9 @@ func (gt *groupTopics) observe(topic string, id topicid.ID) (changed, recreated 
 		t.id = id
 		recreated = changed && !time.Now().Before(t.settledAt)
 		t.recreated = t.recreated || recreated
+		if recreated { // all its partitions are younger than the group
+			t.lowerFirstCount(0)
+		}
 	})
 	return changed, recreated
 }
@@ -87,8 +91,8 @@ func (gt *groupTopics) observe(topic string, id topicid.ID) (changed, recreated 
 // recordSize records the partition count of a recreated topic.
 func (gt *groupTopics) recordSize(topic string, id topicid.ID, size int32) {
 	gt.update(topic, func(t *groupTopic) {
-		// Only the first count is kept. A partition that is added later has no predecessor, so the start option applies
-		// to it.
+		// Only the first count is kept. A partition that is added later has no predecessor, so the reset policy does not
+		// apply to it.
 		if t.recreated && t.id == id && t.size == 0 {
 			t.size = size
 		}

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"time"
 
@@ -158,11 +159,16 @@ func (t *transaction) prepare() error {
 		// and a crash would lose them.
 		selection = partition.SelectTransaction
 	}
-	t.offsets = t.c.group.committer.gather(selection)
+	t.offsets = make(pendingOffsets)
+	maps.Copy(t.offsets, t.c.group.committer.dueRenewals())
+	maps.Copy(t.offsets, t.c.group.committer.gather(selection))
 	t.addRecords()
 	if len(t.stale) > 0 {
 		// The stale records' output is already in the transaction, and only an abort removes it.
 		return errRevoked
+	}
+	if err := t.checkNotProduced(); err != nil {
+		return err
 	}
 
 	// After a cooperative rebalance, a member can hold partitions of both a deleted topic and its successor. A request
@@ -196,7 +202,7 @@ func (t *transaction) prepare() error {
 			rp.LeaderEpoch = at.Epoch
 
 			// A commit that only passes markers must not replace the application's metadata with the member ID.
-			rp.Metadata = cmp.Or(po.Partition.MetadataToKeep(at.Offset), &t.req.MemberID)
+			rp.Metadata = cmp.Or(po.Renewal, po.Partition.MetadataToKeep(at.Offset), t.c.group.withFirstCount(topic, &t.req.MemberID, t.req.MemberID))
 			rt.Partitions = append(rt.Partitions, rp)
 		}
 		t.req.Topics = append(t.req.Topics, rt)

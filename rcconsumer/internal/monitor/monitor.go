@@ -39,6 +39,7 @@ type Monitor struct {
 	prevHeartbeat   AtomicTime // the response before lastHeartbeat
 	joinSent        AtomicTime // unset unless a JoinGroup is in flight
 	groupContacted  atomic.Bool
+	usesKIP848      atomic.Bool
 	coordinator     atomic.Pointer[int32]
 	metadataBroker  atomic.Int32
 	groupFailures   SharedStreak
@@ -136,12 +137,14 @@ func (m *Monitor) OnBrokerWrite(meta kgo.BrokerMetadata, k int16, _ int, _, _ ti
 	case kmsg.JoinGroup:
 		m.coordinator.Store(new(meta.NodeID))
 		m.groupContacted.Store(true)
+		m.usesKIP848.Store(false)
 		if err == nil {
 			m.joinSent.Set(m.Start, time.Now())
 		}
 	case kmsg.ConsumerGroupHeartbeat:
 		m.coordinator.Store(new(meta.NodeID))
 		m.groupContacted.Store(true)
+		m.usesKIP848.Store(true)
 	case kmsg.FindCoordinator:
 		if m.groupContacted.Load() {
 			m.onLostBroker()
@@ -341,6 +344,9 @@ func (m *Monitor) Coordinator() int32 {
 	}
 	return -1
 }
+
+// UsesKIP848 reports whether the latest attempt to join the group was of that protocol.
+func (m *Monitor) UsesKIP848() bool { return m.usesKIP848.Load() }
 
 // GroupContacted reports whether the client has tried to join its group.
 func (m *Monitor) GroupContacted() bool { return m.groupContacted.Load() }

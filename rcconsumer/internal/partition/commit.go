@@ -39,6 +39,9 @@ type Commit struct {
 	// Annotate sets the metadata. It is nil unless the offset is derived from a mark that had one.
 	Annotate kgoopt.PreCommitFn
 	revision uint64 // annotation.revision when the offset was selected
+
+	// Renewal is the metadata of the group's commit, if the offset only repeats that. Otherwise it is nil.
+	Renewal *string
 }
 
 // Covers reports whether the group's commit c, from SelectCommitted, makes po unnecessary.
@@ -49,7 +52,7 @@ func (c Commit) Covers(po Commit) bool {
 // Selection says which offset SelectCommit returns.
 type Selection uint8
 
-// The selections. Apart from the last, they yield only an offset that the group lacks.
+// The selections. Apart from the last two, they yield only an offset that the group lacks.
 const (
 	// SelectReturned acknowledges all returned records, for UncommittedOffsets.
 	SelectReturned Selection = iota
@@ -73,6 +76,8 @@ const (
 	SelectTransaction
 	// SelectIdleTransaction is the same, but acknowledges no record.
 	SelectIdleTransaction
+	// SelectRenewal is the group's commit, if that must be repeated so that it does not expire.
+	SelectRenewal
 	// SelectCommitted is the group's offset.
 	SelectCommitted
 )
@@ -83,6 +88,9 @@ func (p *State) SelectCommit(selection Selection) (Commit, bool) {
 	defer p.unlock()
 	if selection == SelectTransaction || selection == SelectIdleTransaction {
 		return p.selectForTransactionLocked(selection == SelectIdleTransaction)
+	}
+	if selection == SelectRenewal {
+		return p.renewalLocked()
 	}
 
 	at, ok := p.selectLocked(selection)
@@ -341,7 +349,7 @@ func (p *State) MetadataToKeep(offset int64) *string {
 	defer p.unlock()
 	committed := p.group.tracker.Committed()
 	if committed.Offset >= 0 && offset >= committed.Offset && offset <= p.extendCommitLocked(committed).Offset {
-		return new(p.group.metadata)
+		return new(p.group.stored.metadata)
 	}
 	return nil
 }
@@ -367,6 +375,8 @@ func (p *State) CheckCommit(po Commit, auto bool) CommitAction {
 	case p.group.lost(), p.closed:
 		// Another member may own the partition, and the commit could rewind it.
 		return RejectCommit
+	case po.Renewal != nil: // it has the coordinator's current offset
+		return SendCommit
 	case !po.Exact && p.cursor.State() == cursor.Initializing && p.group.pendingSeek == nil:
 		return RejectCommit // the group's offset is unknown, so the commit could rewind it
 	case moved && auto, !moved && !po.Exact && p.group.tracker.WouldRewind(po.At):
@@ -386,7 +396,12 @@ func (p *State) CheckCommit(po Commit, auto bool) CommitAction {
 func (p *State) RecordCommit(po Commit, at kgo.EpochOffset, metadata *string) {
 	p.lock()
 	defer p.unlock()
-	p.group.committed(at, metadata, &po)
+	p.group.store(NewGroupCommit(at, metadata))
+	if po.Renewal != nil && po.Optional { // otherwise the application has replaced the offset
+		// The tracker would take it for the commit of a pending seek back, and raise the mark past those records.
+		return
+	}
+	p.group.committed(at, &po)
 	p.pos.Committed = at.Offset
 	p.scheduleRewindCommitLocked()
 	// Close has recorded an earlier commit. Origins.IsOldCommit must know this one, or a recreated topic could

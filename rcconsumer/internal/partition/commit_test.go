@@ -314,7 +314,7 @@ func TestCommitAfterABackwardReset(t *testing.T) {
 	})
 	t.Run("over the commit of a deleted topic", func(t *testing.T) {
 		f := newFixture(t, Config{InGroup: true, CommitsStart: true}, kgoopt.Offset{At: kgoopt.AwaitGroup})
-		f.p.Initialize(kgoopt.Offset{At: kgoopt.AtStart}, GroupCommit{At: committrack.NoOffset, Obsolete: true}, true)
+		f.p.Initialize(kgoopt.Offset{At: kgoopt.AtStart}, GroupCommit{At: committrack.NoOffset, Needed: true}, true)
 		f.list(0, 0, 0)
 		require.Zero(t, f.selected(SelectStart))
 	})

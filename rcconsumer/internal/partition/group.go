@@ -29,10 +29,10 @@ type groupState struct {
 	ownership  ownership
 	tracker    committrack.Tracker
 	annotation annotation
-	// metadata belongs to the group's committed offset.
-	metadata string
-	// ownCommit is the latest commit of this assignment; zero if none.
-	ownCommit GroupCommit
+	// stored is the group's commit, even if the partition has started elsewhere. storedAt is zero unless this assignment has
+	// sent it.
+	stored   GroupCommit
+	storedAt time.Time
 	// recordTopic caches Origins.topicName for the current log; empty if not yet needed.
 	recordTopic string
 	// recordTopics holds the values that recordTopic has had. In a session, no other assignment shares one.
@@ -45,12 +45,14 @@ type groupState struct {
 }
 
 func newGroupState() groupState {
-	return groupState{tracker: committrack.New(committrack.NoOffset)}
+	return groupState{tracker: committrack.New(committrack.NoOffset), stored: GroupCommit{At: committrack.NoOffset}}
 }
 
 // initialize records the group's commit. resumes is set if the partition starts at its offset.
 func (g *groupState) initialize(commit GroupCommit, resumes bool) {
-	g.metadata = commit.metadata
+	if g.storedAt.IsZero() { // otherwise kgo.AdjustFetchOffsetsFn has committed since the OffsetFetch
+		g.stored = commit
+	}
 
 	// Suppose the group is at 900, and kgo.AdjustFetchOffsetsFn starts at 500. A tracker that knew of 900 would take
 	// every commit below it for a rewind, and skip it.
@@ -62,12 +64,16 @@ func (g *groupState) initialize(commit GroupCommit, resumes bool) {
 // deferSeek records a seek that precedes initialize.
 func (g *groupState) deferSeek(to kgo.EpochOffset) { g.pendingSeek = &to }
 
-// committed records a commit that was selected as po.
-func (g *groupState) committed(at kgo.EpochOffset, metadata *string, po *Commit) {
+// store records any commit of this assignment.
+func (g *groupState) store(commit GroupCommit) {
+	g.stored = commit
+	g.storedAt = time.Now()
+}
+
+// committed records a commit that was selected as po, and is no renewal.
+func (g *groupState) committed(at kgo.EpochOffset, po *Commit) {
 	g.tracker.RecordCommit(at, po.moves)
 	g.annotation.committed = po.revision
-	g.ownCommit = NewGroupCommit(at, metadata)
-	g.metadata = g.ownCommit.metadata
 }
 
 // leave records that a seek or reset moves the position away from next.
@@ -155,7 +161,7 @@ func (p *State) initializeLocked(start kgoopt.Offset, commit GroupCommit, recrea
 		p.startAtLocked(start)
 		p.reset.recreated = recreated && !start.Stored
 		p.reset.from = -1
-		p.reset.replacesCommit = commit.Obsolete
+		p.reset.needsCommit = commit.Needed
 	}
 	return true
 }

@@ -1,7 +1,6 @@
 package partition
 
 import (
-	"cmp"
 	"iter"
 	"maps"
 	"slices"
@@ -41,8 +40,9 @@ type origin struct {
 type GroupCommit struct {
 	At       kgo.EpochOffset
 	metadata string
-	// Obsolete is set if At is unknown because the group's commit belongs to a deleted topic.
-	Obsolete bool
+	// Needed is set if there is none, and the next owner could skip records without one: the group's commit belongs
+	// to a deleted topic, or the partition is younger than the group.
+	Needed bool
 }
 
 // NewGroupCommit returns a commit. metadata may be nil.
@@ -92,7 +92,9 @@ func (p *State) recordOriginLocked() {
 	defer p.env.Origins.mu.Unlock()
 	log := p.env.Origins.currentLocked(p.Key(), id)
 	log.end = max(log.end, end)
-	log.commit = cmp.Or(p.group.ownCommit, log.commit)
+	if !p.group.storedAt.IsZero() {
+		log.commit = p.group.stored
+	}
 }
 
 // IsOldCommit reports whether the member made a commit for another ID of the topic. A
@@ -176,6 +178,13 @@ func (o *Origins) CommitOffset(r *kgo.Record) (at kgo.EpochOffset, topicID topic
 		return at, log.topicID
 	}
 	return at, topicid.None
+}
+
+// Knows reports whether a poll has returned r from the partition that r names.
+func (o *Origins) Knows(r *kgo.Record) bool {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	return slices.ContainsFunc(o.logs[Key{Topic: r.Topic, Partition: r.Partition}], func(log origin) bool { return topicname.Same(log.topic, r.Topic) })
 }
 
 // commitOffsetLocked returns the offset that acknowledges r. ok is false if r belongs to

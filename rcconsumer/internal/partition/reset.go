@@ -36,9 +36,8 @@ type resetStrategy struct {
 	recreated bool // the topic was recreated; from is the position in the old topic
 	// corrects is set if the old topic ID may only have been stale. If spec then yields at
 	// least from, from remains the start. Less proves a recreation.
-	corrects bool
-	// replacesCommit is set if the group still has a commit of the old topic. Another member would start there.
-	replacesCommit bool
+	corrects    bool
+	needsCommit bool // see GroupCommit.Needed
 }
 
 // awaitResetLocked suspends fetching until ApplyReset has the offset.
@@ -142,7 +141,7 @@ func (p *State) applyResetLocked(j *ResetJob) {
 		p.events.Moved = true
 
 		// Without a commit, the next owner would start at a later offset, and skip the records in between.
-		if p.env.CommitsStart && (j.strategy.spec.IsMoving() || j.strategy.replacesCommit) && p.pos.Committed < 0 {
+		if p.env.CommitsStart && (j.strategy.spec.IsMoving() || j.strategy.needsCommit) && p.pos.Committed < 0 {
 			p.group.tracker.SetMovingStart()
 			p.events.CommitStart = true
 		}

@@ -136,6 +136,19 @@ func (s *State) StartOffsets(topic string, existing []int32) map[int32]kgoopt.Of
 	return starts
 }
 
+// HasMovingStart reports whether a subscribed partition from index first on has a start that counts from the end or from
+// the clock. With a regex, the caller must have matched the topic.
+func (s *State) HasMovingStart(topic string, first int32) bool {
+	ps, subscribed := s.partitions[topic]
+	for id, start := range ps {
+		if id >= first && start.IsMoving() {
+			return true
+		}
+	}
+	whole := s.regex || (subscribed && len(ps) == 0) || (s.byGroup && s.Version(topic) > 0)
+	return whole && s.start.IsMoving()
+}
+
 // Topics returns the topics that are tracked by name.
 func (s *State) Topics() iter.Seq[string] { return maps.Keys(s.versions) }
 

@@ -346,15 +346,19 @@ func (c *coordinator) version(req *kmsg.TxnOffsetCommitRequest) int16 {
 
 // send returns the errors of the partitions, or else of the request.
 func (c *coordinator) send(ctx context.Context, offsets Offsets) (Failures, error) {
-	req := offsets.Request
-	resp, err := c.request(ctx, pinned{req, c.version(req)})
-	if err != nil {
-		return nil, fmt.Errorf("TxnOffsetCommit: %w", err)
+	var results []kmsg.TxnOffsetCommitResponseTopic
+	for _, part := range offsets.split() { // the transaction still makes them atomic
+		resp, err := c.request(ctx, pinned{part, c.version(offsets.Request)})
+		if err != nil {
+			return nil, fmt.Errorf("TxnOffsetCommit: %w", err)
+		}
+		results = append(results, resp.(*kmsg.TxnOffsetCommitResponse).Topics...)
 	}
+
 	failures := make(Failures)
 	omitted := offsets.count()
-	for _, t := range resp.(*kmsg.TxnOffsetCommitResponse).Topics {
-		topic := topicName(req, t)
+	for _, t := range results {
+		topic := topicName(offsets.Request, t)
 		for _, p := range t.Partitions {
 			omitted--
 			if err := kerr.ErrorForCode(p.ErrorCode); err != nil {

@@ -5,6 +5,8 @@ import (
 	"slices"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"example.com/readcommitted/rcconsumer/internal/commitsize"
 )
 
 // Partition identifies a consumed partition.
@@ -74,4 +76,35 @@ func (o Offsets) omit(failures Failures) bool {
 	}
 	o.Request.Topics = slices.DeleteFunc(o.Request.Topics, func(t kmsg.TxnOffsetCommitRequestTopic) bool { return len(t.Partitions) == 0 })
 	return o.count() < before
+}
+
+// split returns Request in parts that the coordinator accepts.
+func (o Offsets) split() (parts []*kmsg.TxnOffsetCommitRequest) {
+	var size commitsize.Counter
+	var topics []kmsg.TxnOffsetCommitRequestTopic // of the next part
+	finishPart := func() {
+		part := *o.Request
+		part.Topics = topics
+		parts = append(parts, &part)
+		topics = nil
+		size = commitsize.Counter{}
+	}
+
+	for _, t := range o.Request.Topics {
+		for rest := t.Partitions; len(rest) > 0; {
+			n := 0
+			for n < len(rest) && size.Fits(o.Request.Group, t.Topic, rest[n].Metadata) {
+				n++
+			}
+			if n > 0 {
+				t.Partitions = rest[:n]
+				topics = append(topics, t)
+			}
+			if rest = rest[n:]; len(rest) > 0 {
+				finishPart()
+			}
+		}
+	}
+	finishPart()
+	return parts
 }

@@ -1,0 +1,106 @@
+package rcconsumer
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"example.com/readcommitted/rcconsumer/internal/partition"
+	"example.com/readcommitted/rcconsumer/internal/topicid"
+)
+
+// In a classic group, Kafka counts the retention of offsets from the time when the group becomes empty. Under KIP-848,
+// it counts from each partition's last commit. The commit of a quiet partition would then expire in a stop of seconds,
+// and the partition would start over or skip records. So its owner renews the commit, by repeating it.
+
+// renewalCheckInterval is the time between two looks for due renewals. kgo.AutoCommitInterval may be far longer.
+const renewalCheckInterval = 5 * time.Second
+
+// dueRenewals returns none in a classic group, even if that is only kgo's fallback.
+func (cm *committer) dueRenewals() pendingOffsets {
+	cfg := &cm.c.cfg
+	// Without a session, an ordinary commit could overwrite one of the application's transactions.
+	ownTransactions := cfg.commitMode.isTransactional() && !cfg.session
+	if ownTransactions || cfg.commitRecordsOnly || !cm.c.monitor.UsesKIP848() {
+		return nil
+	}
+	return cm.gather(partition.SelectRenewal)
+}
+
+// renew sends the renewals that are due. The application has not asked for them, so its callback gets no result.
+func (cm *committer) renew(ctx context.Context, grace time.Duration) {
+	switch due := cm.dueRenewals(); {
+	case len(due) == 0:
+	case cm.c.session != nil:
+		cm.c.session.commitIdle(ctx, 0) // if a transaction is open, that has the renewals
+	case cm.idle():
+		cm.commitAutomatically(ctx, &commitRequest{committer: cm, offsets: due, auto: true, renews: true}, grace, cm.logFailure(due))
+	}
+}
+
+// useCurrentCommits replaces the offsets of a renewal with those that the coordinator has. Those are newer if a commit
+// has succeeded after its timeout, or if the application has sent one through kgo's client. No other commit of that
+// client can come in between, because this runs inside kgo's commit.
+func (cr *commitRequest) useCurrentCommits(ctx context.Context, req *kmsg.OffsetCommitRequest) error {
+	current, err := cr.fetchCommits(ctx, req)
+	if err != nil {
+		return fmt.Errorf("reading the commits to renew them: %w", err)
+	}
+
+	removeOffsets(req, func(t *kmsg.OffsetCommitRequestTopic, rp kmsg.OffsetCommitRequestTopicPartition) bool {
+		_, exists := current[partition.Key{Topic: t.Topic, Partition: rp.Partition}]
+		return !exists
+	})
+	for _, t := range req.Topics {
+		for i := range t.Partitions {
+			rp := &t.Partitions[i]
+			commit := current[partition.Key{Topic: t.Topic, Partition: rp.Partition}]
+			rp.Offset = commit.Offset
+			rp.LeaderEpoch = commit.LeaderEpoch
+			rp.Metadata = commit.Metadata
+		}
+	}
+	return nil
+}
+
+// fetchCommits omits the partitions that have no commit, or an error.
+func (cr *commitRequest) fetchCommits(ctx context.Context, commit *kmsg.OffsetCommitRequest) (map[partition.Key]kmsg.OffsetFetchResponseGroupTopicPartition, error) {
+	group := kmsg.NewOffsetFetchRequestGroup()
+	group.Group = commit.Group
+	names := make(map[topicid.ID]string)
+	for _, t := range commit.Topics {
+		topic := kmsg.OffsetFetchRequestGroupTopic{Topic: t.Topic, TopicID: t.TopicID}
+		for _, rp := range t.Partitions {
+			topic.Partitions = append(topic.Partitions, rp.Partition)
+		}
+		group.Topics = append(group.Topics, topic)
+		names[t.TopicID] = t.Topic
+	}
+	req := kmsg.NewPtrOffsetFetchRequest()
+	req.Groups = append(req.Groups, group)
+
+	// If kgo routed this request, it would also send Metadata to any broker, and one that hangs would delay all commits.
+	c := cr.committer.c
+	resp, err := req.RequestWith(ctx, c.cl.Broker(int(c.monitor.Coordinator())))
+	if err != nil {
+		return nil, err
+	}
+	commits := make(map[partition.Key]kmsg.OffsetFetchResponseGroupTopicPartition)
+	for _, g := range resp.Groups {
+		if err := kerr.ErrorForCode(g.ErrorCode); err != nil {
+			return nil, err
+		}
+		for _, t := range g.Topics {
+			for _, rp := range t.Partitions {
+				if rp.ErrorCode == 0 && rp.Offset >= 0 {
+					commits[partition.Key{Topic: cmp.Or(t.Topic, names[t.TopicID]), Partition: rp.Partition}] = rp
+				}
+			}
+		}
+	}
+	return commits, nil
+}

@@ -1,0 +1,22 @@
+package partition
+
+import "time"
+
+// renewAfter is the age at which an owner repeats a commit. It is half of the shortest offsets.retention.minutes.
+const renewAfter = 30 * time.Second
+
+// renewalLocked returns the group's commit if that is due for a renewal. OffsetFetch does not show its age, so it is
+// due until this assignment has committed.
+func (p *State) renewalLocked() (Commit, bool) {
+	g := &p.group
+	switch {
+	case g.stored.At.Offset < 0, time.Since(g.storedAt) < renewAfter, g.lost(), p.topicID.Suspect():
+		return Commit{}, false
+	case p.env.InSession && g.revoked(): // a transaction could overwrite the commit of the next owner
+		return Commit{}, false
+	}
+	po := p.commitOfLocked(g.stored.At)
+	po.Optional = true
+	po.Renewal = new(g.stored.metadata)
+	return po, true
+}

@@ -1,0 +1,127 @@
+package rcconsumer_test
+
+import (
+	"context"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"example.com/readcommitted/internal/testkit/kafkatest"
+	"example.com/readcommitted/rcconsumer"
+	"example.com/readcommitted/rcconsumer/internal/rctest"
+)
+
+// acknowledger is the part of kgo.Client that the programs below use.
+type acknowledger interface {
+	PollRecords(context.Context, int) kgo.Fetches
+	ProduceSync(context.Context, ...*kgo.Record) kgo.ProduceResults
+	CommitRecords(context.Context, ...*kgo.Record) error
+	MarkCommitRecords(...*kgo.Record)
+	CommitMarkedOffsets(context.Context) error
+}
+
+// Each program polls offsets 0 to 4 of 20, and passes record 1 to Produce.
+func TestRealCommitIgnoresAProducedRecord(t *testing.T) {
+	t.Parallel()
+	for name, acknowledge := range map[string]func(*testing.T, acknowledger, []*kgo.Record){
+		"the poll": func(t *testing.T, c acknowledger, rs []*kgo.Record) {
+			require.NoError(t, c.CommitRecords(t.Context(), rs...))
+		},
+		"each record": func(t *testing.T, c acknowledger, rs []*kgo.Record) {
+			for _, r := range rs {
+				require.NoError(t, c.CommitRecords(t.Context(), r))
+			}
+		},
+		"marks": func(t *testing.T, c acknowledger, rs []*kgo.Record) {
+			c.MarkCommitRecords(rs...)
+			require.NoError(t, c.CommitMarkedOffsets(t.Context()))
+		},
+	} {
+		for _, client := range []string{"kgo", "rcconsumer"} {
+			t.Run(name+"/"+client, func(t *testing.T) {
+				t.Parallel()
+				kafkatest.EachVirtual(t, kafkatest.Config{}, func(t *testing.T, cluster *kafkatest.Cluster) {
+					topic, group := cluster.Topic(t, kafkatest.TopicConfig{}), kafkatest.Name(t)
+					cluster.Produce(t, topic, 0, kafkatest.Values(rctest.Values(20)...))
+					opts := []kgo.Opt{kgo.ConsumerGroup(group), kgo.ConsumeTopics(topic), kgo.AutoCommitMarks()}
+					var c acknowledger
+					if client == "kgo" {
+						c = cluster.Client(t, opts...)
+					} else {
+						c = consumerOf(t, cluster, opts...)
+					}
+
+					records := c.PollRecords(t.Context(), 5).Records()
+					require.Len(t, records, 5)
+					require.NoError(t, c.ProduceSync(t.Context(), records[1]).FirstErr())
+					acknowledge(t, c, records)
+					require.EqualValues(t, 5, groupCommit(t, cluster, group, topic, 0).At)
+				})
+			})
+		}
+	}
+}
+
+func TestRecordThatWentToAnotherTopicCommitsNothingThere(t *testing.T) {
+	t.Parallel()
+	for name, topics := range map[string][]string{"consumed": {rctest.Topic, "retry"}, "not consumed": {rctest.Topic}} {
+		t.Run(name, func(t *testing.T) {
+			rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
+				require.NoError(t, env.CreateTopic("retry", 1, nil))
+				env.Produce(rctest.Topic, 0, "a", "b")
+				c := env.JoinedConsumer(kgo.ConsumeTopics(topics...), rctest.ManualCommit)
+				records := rctest.Read(t, c, 2)
+				env.Produce("retry", 0, "unread")
+
+				records[0].Topic = "retry"
+				require.NoError(t, c.ProduceSync(t.Context(), records[0]).FirstErr())
+				require.NoError(t, c.CommitRecords(t.Context(), records...))
+				require.EqualValues(t, 2, env.Committed(0))
+				require.Empty(t, env.GroupInfo("g").Commits["retry"])
+			})
+		})
+	}
+}
+
+// Its offset is -1, so the commit would be 0.
+func TestRecordWhoseProduceFailedCommitsNothing(t *testing.T) {
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
+		env.Produce(rctest.Topic, 0, "old")
+		c := env.JoinedConsumer(startAtEnd, rctest.ManualCommit, kgo.ProducerBatchMaxBytes(1000))
+		env.Produce(rctest.Topic, 0, "new")
+		r := rctest.Read(t, c, 1)[0]
+		r.Value = make([]byte, 2000)
+		require.Error(t, c.ProduceSync(t.Context(), r).FirstErr())
+		require.NoError(t, c.CommitRecords(t.Context(), r))
+		require.EqualValues(t, -1, env.Committed(0))
+	})
+}
+
+func TestRecordsWithoutAnEpochAreStillCommitted(t *testing.T) {
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
+		env.Produce(rctest.Topic, 0, rctest.Values(9)...)
+		c := env.JoinedConsumer(rctest.ManualCommit)
+		traced := c.PollRecords(t.Context(), 1).Records()[0]
+		traced.LeaderEpoch = -1
+		traced.Context = t.Context()
+		require.NoError(t, c.CommitRecords(t.Context(), traced))
+		require.EqualValues(t, 1, env.Committed(0))
+
+		require.NoError(t, c.CommitRecords(t.Context(), &kgo.Record{Topic: rctest.Topic, Offset: 6, LeaderEpoch: -1}))
+		require.EqualValues(t, 7, env.Committed(0), "the application has built this one")
+	})
+}
+
+func TestEndAfterRefusesAProducedRecord(t *testing.T) {
+	rctest.WithETL(t, func(t *testing.T, e *rctest.ETL) {
+		require.NoError(t, e.Begin())
+		r := e.PollRecords(t.Context(), 1).Records()[0]
+		require.NoError(t, e.ProduceSync(t.Context(), r).FirstErr())
+		committed, err := e.EndAfter(t.Context(), r)
+		require.ErrorContains(t, err, "produce a copy")
+		require.False(t, committed)
+		require.NotErrorAs(t, err, new(*rcconsumer.StaleRecordsError))
+	}, kgo.AutoCommitInterval(time.Hour))
+}
