@@ -10,13 +10,11 @@
 //
 //	import kgo "example.com/readcommitted/rckgo"
 //
-// A program that calls [NewGroupTransactSession] must also change that call to
-// [NewTransactSession]. The old name compiles, but still consumes with kgo.
-//
 // The package declares every exported name of kgo. Its types are aliases, so
 // existing records, fetches, options, hooks, balancers and plugins remain
 // compatible, and kgo and rcconsumer options can be mixed. The constructor, the
-// group callbacks and two hooks use [Client] in place of [kgo.Client].
+// transact session, the group callbacks and two hooks use [Client] in place of
+// [kgo.Client].
 //
 // # Differences from kgo
 //
@@ -33,8 +31,8 @@
 //     result of [rcconsumer.Consumer.Kgo].
 //   - Third-party hooks work unchanged. Hooks that take a *kgo.Client
 //     receive the underlying kgo client.
-//   - [GroupTransactSession] uses kgo's consumer. Replace it with
-//     [TransactSession], and its constructor with [NewTransactSession].
+//   - [ProcessFetchPartition] is kgo's. It gets a single response, so it cannot
+//     wait for a marker, and trusts the broker's list of aborted transactions.
 //
 // A client with no topics, partitions or group does not start the consumer, and
 // adds no goroutines or requests to kgo's.

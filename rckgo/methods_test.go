@@ -108,7 +108,7 @@ func TestEveryClientMethodIsClassified(t *testing.T) {
 }
 
 func TestTransactSessionHasEveryMethod(t *testing.T) {
-	upstream, dropIn := reflect.ValueOf(new(kgo.GroupTransactSession)), reflect.ValueOf(new(rckgo.TransactSession))
+	upstream, dropIn := reflect.ValueOf(new(kgo.GroupTransactSession)), reflect.ValueOf(new(rckgo.GroupTransactSession))
 	for m := range upstream.Type().Methods() {
 		method := dropIn.MethodByName(m.Name)
 		require.True(t, method.IsValid() && sameType(upstream.Method(m.Index).Type(), method.Type()), m.Name)
@@ -116,11 +116,13 @@ func TestTransactSessionHasEveryMethod(t *testing.T) {
 }
 
 // sameType reports whether two types are identical after replacing *kgo.Client
-// with *rckgo.Client.
+// and *kgo.GroupTransactSession with those of rckgo.
 func sameType(upstream, dropIn reflect.Type) bool {
 	switch {
 	case upstream == reflect.TypeFor[*kgo.Client]():
 		return dropIn == reflect.TypeFor[*rckgo.Client]()
+	case upstream == reflect.TypeFor[*kgo.GroupTransactSession]():
+		return dropIn == reflect.TypeFor[*rckgo.GroupTransactSession]()
 	case upstream.Kind() != reflect.Func || dropIn.Kind() != reflect.Func:
 		return upstream == dropIn
 	case upstream.IsVariadic() != dropIn.IsVariadic():

@@ -64,10 +64,7 @@ func programs() []program {
 		commitStyle("uncommitted"),
 		withExactOffsets(commitStyle("kadm")),
 		{name: "producer", output: true, writesOnly: true},
-		{name: "copier", group: true, output: true, edits: []edit{
-			{"main.go", "kgo.NewGroupTransactSession", "kgo.NewTransactSession"},
-			{"main.go", "kgo.GroupTransactSession", "kgo.TransactSession"},
-		}},
+		{name: "copier", group: true, output: true},
 	}
 }
 
