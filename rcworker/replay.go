@@ -18,7 +18,7 @@ type ReplayStats struct {
 	DeadLettered int64 // they have failed again, and were appended for the next run
 	OtherGroups  int64 // passed, because another group has written them
 	Unknown      int64 // passed, because their headers name no group
-	OtherTopics  int64 // appended for another replay, because their topic is outside the subscription; only with a zero time
+	OtherTopics  int64 // appended for another replay, because their topic is outside the subscription
 
 	// PassedOffsets counts the waiting offsets that were passed because they precede the given time. Later replays
 	// do not return to them. They are not read, so the count includes markers and the letters of other groups.
@@ -55,11 +55,11 @@ const (
 // # Shared dead-letter topics
 //
 // Letters of other groups are passed, since each group has its own replay. But two workers of one group, say for
-// the topics orders and refunds, share the commits of GROUP.replay. With the zero time, the replay for orders therefore
-// appends each letter of refunds again, with a new timestamp, which can change their order. Run such replays one after
-// the other, because a replay does not read letters that are appended after its start.
+// the topics orders and refunds, share the commits of GROUP.replay. The replay for orders therefore appends each
+// letter of refunds again, with a new timestamp, which can change their order. It logs a warning with the topic.
+// Run such replays one after the other, because a replay does not read letters that are appended after its start.
+// A time gives up the earlier letters of both topics.
 //
-// With any other time, the handler for orders gets the letters of refunds. Both cases log a warning with the topic.
 // The subscription is that of opts, with its patterns and exclusions. Without one, the handler gets all of the group's letters.
 //
 // # Errors
@@ -88,7 +88,7 @@ func Replay(ctx context.Context, cfg Config, since time.Time, opts ...kgo.Opt) (
 	}
 	handler := &letterHandler{
 		cfg: cfg, group: optValue[string](values, "ConsumerGroup"), opts: values, log: newLogger(values),
-		keepsOtherTopics: since.IsZero(), subscribed: make(map[string]bool),
+		subscribed: make(map[string]bool),
 	}
 	r := &replay{
 		topic: cfg.DeadLetterTopic, group: handler.group + replayGroupSuffix, since: since, handler: handler, log: handler.log,

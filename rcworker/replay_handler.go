@@ -19,8 +19,6 @@ type letterHandler struct {
 	group string              // likewise
 	opts  *rcconsumer.Options // likewise
 	log   *logger
-	// keepsOtherTopics is set if the letters from outside the subscription are appended again instead of handled.
-	keepsOtherTopics bool
 
 	handled, failedAgain, otherGroups, otherTopics, unknown atomic.Int64
 
@@ -40,15 +38,11 @@ func (h *letterHandler) leavesToOtherReplay(topic string) bool {
 	if !seen {
 		subscribed = len(optValue[[]string](h.opts, "ConsumeTopics")) == 0 || subscribes(h.opts, topic)
 		h.subscribed[topic] = subscribed
+		if !subscribed {
+			h.log.warn("dead letters from outside the subscription are appended again; replay them with their own worker after this run", "original_topic", topic)
+		}
 	}
-	switch {
-	case seen, subscribed:
-	case h.keepsOtherTopics:
-		h.log.warn("dead letters from outside the subscription are appended again; replay them with their own worker after this run", "original_topic", topic)
-	default:
-		h.log.warn("the handler gets dead letters from outside its subscription, which no other replay will find; a zero time would keep them", "original_topic", topic)
-	}
-	return !subscribed && h.keepsOtherTopics
+	return !subscribed
 }
 
 // countAppended counts a letter that the broker has acknowledged.

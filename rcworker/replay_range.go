@@ -185,6 +185,7 @@ func (r *replay) reportPassed(id int32, first int64) {
 	group := "'" + strings.ReplaceAll(r.group, "'", `'\''`) + "'" // unlike a topic's name, it may have spaces or shell syntax
 	rewind := fmt.Sprintf("kafka-consumer-groups.sh --bootstrap-server $RCC_BROKERS --group %s --reset-offsets --topic %s:%d --to-offset %d --execute", group, r.topic, id, first)
 	r.log.warn("the replay passes waiting offsets before the given time, and no later replay returns to them; "+
+		"this gives up the group's letters from all topics, also those outside this subscription; "+
 		"to handle their letters, rewind after this run and replay with a zero time, which repeats the later letters",
 		"topic", r.topic, "partition", id, "first_offset", first, "end_offset", end, "rewind", rewind)
 }

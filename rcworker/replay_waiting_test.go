@@ -208,16 +208,25 @@ func TestReplayKeepsTheLettersOfOtherTopics(t *testing.T) {
 	}
 }
 
-func TestReplayHandlesOtherTopicsWithATimeOrWithoutASubscription(t *testing.T) {
+func TestReplayWithATimeKeepsTheLaterLettersOfOtherTopics(t *testing.T) {
+	withLetterTopic(t, kafkatest.TopicConfig{}, func(t *testing.T, l *letterTopic) {
+		for _, letter := range append(l.letters(72*time.Hour, topic, "refunds"), l.letters(time.Hour, topic, "refunds")...) {
+			l.write(letter)
+		}
+		since := time.Now().Add(-24 * time.Hour)
+		got := l.replay(rcworker.Config{}, since, kgo.ConsumeTopics(topic))
+		got.require(t, rcworker.ReplayStats{Handled: 1, OtherTopics: 1, PassedOffsets: 2}, 2)
+		require.Contains(t, got.warnings, "original_topic=refunds")
+		require.Contains(t, got.warnings, "gives up the group's letters from all topics")
+		l.replay(rcworker.Config{}, since, kgo.ConsumeTopics("refunds")).require(t, rcworker.ReplayStats{Handled: 1}, 3)
+	})
+}
+
+func TestReplayWithoutASubscriptionHandlesAllTopics(t *testing.T) {
 	withLetterTopic(t, kafkatest.TopicConfig{}, func(t *testing.T, l *letterTopic) {
 		l.write(l.letters(0, topic, "refunds")...)
-		got := l.replay(rcworker.Config{}, longAgo, kgo.ConsumeTopics(topic))
+		got := l.replay(rcworker.Config{}, allWaiting)
 		got.require(t, rcworker.ReplayStats{Handled: 2}, 0, 1)
-		require.Contains(t, got.warnings, "original_topic=refunds")
-
-		l.write(l.letters(0, topic, "refunds")...)
-		got = l.replay(rcworker.Config{}, allWaiting)
-		got.require(t, rcworker.ReplayStats{Handled: 2}, 2, 3)
 		require.NotContains(t, got.warnings, "original_topic")
 	})
 }
