@@ -39,44 +39,52 @@ type attemptResult struct {
 	failedAt time.Duration // when it returned an error, or 0; a dead letter or OnFailure then takes more time
 }
 
-// attempt runs all of the application's code for one attempt of the jobs of a call.
-func (w *Worker) attempt(partitionCtx context.Context, jobs []*tracker.Job) attemptResult {
+// attempt runs all of the application's code for one attempt of the jobs of a call. before is empty.
+func (w *Worker) attempt(partitionCtx context.Context, jobs []*tracker.Job, before *snapshot) attemptResult {
+	before.take(jobs)
 	returned := false
 	defer func() {
 		if !returned { // as from t.FailNow
+			w.restoreRecords(jobs, before)
 			w.exitHandler(jobs)
 		}
+		before.release()
 	}()
 	ctx := partitionCtx
 	if w.cfg.HandleBatch == nil {
 		ctx = withValuesOf(partitionCtx, jobs[0].Records[0])
 	}
-	result := w.call(ctx, jobs)
+	result := w.call(ctx, jobs, before)
 	returned = true
 	return result
 }
 
 // call calls the handler once, unless all of the records have been given up.
-func (w *Worker) call(ctx context.Context, jobs []*tracker.Job) attemptResult {
+func (w *Worker) call(ctx context.Context, jobs []*tracker.Job, before *snapshot) attemptResult {
 	if !slices.ContainsFunc(jobs, func(j *tracker.Job) bool { return j.Remaining() > 0 }) {
 		return attemptResult{outcome: narrowed}
 	}
 	result := attemptResult{outcome: handled, evidence: tracker.Succeeded}
 	if err := recovering(func() error { return w.callHandler(ctx, jobs, &result) }); err != nil {
 		failedAt := w.now()
-		result = w.afterFailedCall(ctx, jobs, err)
+		named := namedBy(err, jobs) // by the pointers that the handler has had
+		w.restoreRecords(jobs, before)
+		result = w.afterFailedCall(ctx, jobs, named, err)
 		result.failedAt = failedAt
+		if result.outcome == cancelled { // OnFailure may have had the records of a mixed batch, some of which run again
+			w.restoreRecords(jobs, before)
+		}
 	}
 	result.called = jobs[0].KeyErr == nil
 	return result
 }
 
-func (w *Worker) afterFailedCall(ctx context.Context, jobs []*tracker.Job, err error) attemptResult {
-	switch named := namedBy(err, jobs); {
+func (w *Worker) afterFailedCall(ctx context.Context, jobs []*tracker.Job, named []badRecord, err error) attemptResult {
+	switch {
 	case len(named) == 0, ctx.Err() != nil:
 		return w.afterError(ctx, jobs, err, IsPermanent(err))
 	case w.cfg.BatchSize == 1:
-		return w.afterError(ctx, jobs, named[0].failure.Err, true)
+		return w.afterError(ctx, jobs, named[0].err, true)
 	default:
 		return w.giveUpNamed(ctx, named)
 	}

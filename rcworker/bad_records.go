@@ -44,9 +44,14 @@ func (b BadRecords) Error() string {
 
 // badRecord is a record of a running job that its handler has named.
 type badRecord struct {
-	job     *tracker.Job
-	index   int
-	failure *HandlerError
+	job   *tracker.Job
+	index int
+	err   error
+}
+
+// failure is valid until the record is given up.
+func (b badRecord) failure() *HandlerError {
+	return handlerErrorOf([]*kgo.Record{b.job.Records[b.index]}, b.job.Attempts, b.err)
 }
 
 func badRecordsOf(err error) BadRecords {
@@ -66,7 +71,7 @@ func namedBy(err error, jobs []*tracker.Job) (named []badRecord) {
 	for _, j := range jobs {
 		for i, r := range j.Records {
 			if r != nil && bad[r] != nil {
-				named = append(named, badRecord{j, i, handlerErrorAt(j, i, []*kgo.Record{r}, bad[r])})
+				named = append(named, badRecord{j, i, bad[r]})
 			}
 		}
 	}
@@ -76,27 +81,27 @@ func namedBy(err error, jobs []*tracker.Job) (named []badRecord) {
 // giveUpNamed takes the records out of their jobs.
 func (w *Worker) giveUpNamed(callCtx context.Context, named []badRecord) attemptResult {
 	if w.deadLetters == nil && w.cfg.OnFailure == nil {
-		return attemptResult{outcome: failed, err: named[0].failure}
+		return attemptResult{outcome: failed, err: named[0].failure()}
 	}
 
 	contexts := w.partitionContexts(callCtx, named)
 	take := func(i int) attemptResult {
-		return giveUp(contexts[i], named[i].failure, accepted, "OnFailure", w.cfg.OnFailure)
+		return giveUp(contexts[i], named[i].failure(), accepted, "OnFailure", w.cfg.OnFailure)
 	}
 	if w.deadLetters != nil {
 		letters := make([]*deadLetter, len(named))
 		submitAll := func(ctx context.Context, _ *HandlerError) error {
 			for i, bad := range named {
-				letters[i] = w.deadLetters.letterOf(contexts[i], bad.failure)
+				letters[i] = w.deadLetters.letterOf(contexts[i], bad.failure())
 			}
 			return w.deadLetters.submit(ctx, letters)
 		}
-		if result := giveUp(callCtx, named[0].failure, narrowed, "DeadLetterTopic", submitAll); result.outcome != narrowed {
+		if result := giveUp(callCtx, named[0].failure(), narrowed, "DeadLetterTopic", submitAll); result.outcome != narrowed {
 			return result
 		}
 		take = func(i int) attemptResult {
 			await := func(context.Context, *HandlerError) error { return w.deadLetters.await(letters[i]) }
-			return giveUp(contexts[i], named[i].failure, deadLettered, "DeadLetterTopic", await)
+			return giveUp(contexts[i], named[i].failure(), deadLettered, "DeadLetterTopic", await)
 		}
 	}
 

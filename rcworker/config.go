@@ -24,7 +24,8 @@ type Config struct {
 	// outlasts Run's, and ends after DrainTimeout or when the partition is lost. An error after that
 	// leaves the record to the next owner, without a retry, a dead letter or OnFailure.
 	//
-	// A record that waits long is copied, so a retry may get another pointer.
+	// The handler may pass its record to ProduceSync, which rewrites it. A retry and OnFailure get a new record
+	// with the key, value and headers that the handler has left, and all other fields as they were polled.
 	Handle func(context.Context, *kgo.Record) error
 	// HandleBatch is like Handle for up to BatchSize consecutive records of one partition, which succeed
 	// or fail together. By default it does not wait for a batch to fill. Its context has no record's values.

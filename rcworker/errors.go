@@ -96,13 +96,12 @@ func IsKeyFailure(err error) bool { return errors.As(err, new(keyError)) }
 // newHandlerError describes the records of a call that have not been given up.
 func newHandlerError(jobs []*tracker.Job, err error) *HandlerError {
 	j := jobs[max(0, slices.IndexFunc(jobs, func(j *tracker.Job) bool { return j.Remaining() > 0 }))]
-	first := max(0, slices.IndexFunc(j.Records, func(r *kgo.Record) bool { return r != nil }))
-	return handlerErrorAt(j, first, recordsOf(jobs), err)
+	return handlerErrorOf(recordsOf(jobs), j.Attempts, err)
 }
 
-func handlerErrorAt(j *tracker.Job, index int, records []*kgo.Record, err error) *HandlerError {
-	k := j.Partition.Key()
-	return &HandlerError{Topic: k.Topic, Partition: k.Partition, Offset: j.OffsetAt(index), Records: records, Attempts: j.Attempts, Err: err}
+func handlerErrorOf(records []*kgo.Record, attempts int, err error) *HandlerError {
+	first := records[0]
+	return &HandlerError{Topic: first.Topic, Partition: first.Partition, Offset: first.Offset, Records: records, Attempts: attempts, Err: err}
 }
 
 // recovering calls fn, and turns a panic into an error.

@@ -76,6 +76,7 @@ func (w *Worker) runJobs() {
 	h.waking = false
 
 	var jobs []*tracker.Job
+	var before snapshot
 	for !h.closed {
 		clear(jobs) // an idle goroutine keeps no records reachable
 		jobs = w.tracker.Start(jobs[:0], now)
@@ -100,7 +101,7 @@ func (w *Worker) runJobs() {
 		ctx, release := w.contextLocked(jobs)
 		turn := turnOf(h.started-h.idle, cores)
 		w.mu.Unlock()
-		result := w.attempt(ctx, jobs)
+		result := w.attempt(ctx, jobs, &before)
 		release()
 		began := now
 		now = w.now()

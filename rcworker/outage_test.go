@@ -378,3 +378,21 @@ func TestCopyOfAPooledRecordCanBeRecycled(t *testing.T) {
 		require.Equal(t, [2]int32{1, 1}, [2]int32{pool.gets.Load(), pool.puts.Load()})
 	})
 }
+
+func TestRetryOfAPooledRecordCanBeRecycled(t *testing.T) {
+	withFixture(t, 1, func(t *testing.T, f *fixture) {
+		f.produce(0, "a")
+		var values []string
+		m := f.start(rcworker.Config{Retries: 1, Handle: func(_ context.Context, r *kgo.Record) error {
+			values = append(values, string(r.Value))
+			if len(values) == 1 {
+				return errHandler
+			}
+			r.Recycle()
+			return nil
+		}}, kgo.WithPools(new(recordPool)))
+		f.awaitCommit(0, 1)
+		require.NoError(t, m.stop())
+		require.Equal(t, []string{"value", "value"}, values)
+	})
+}

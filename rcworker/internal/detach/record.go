@@ -22,13 +22,28 @@ func isPooled(r *kgo.Record) bool { return r.Context != nil && r.Context.Value(r
 
 // Copy is like Record, but leaves r as it is.
 func Copy(r *kgo.Record) *kgo.Record {
-	c := *r
+	c := shallowCopy(r)
 	c.Key = slices.Clone(r.Key)
 	c.Value = slices.Clone(r.Value)
 	c.Headers = slices.Clone(r.Headers)
 	for i, h := range c.Headers {
 		c.Headers[i] = kgo.RecordHeader{Key: strings.Clone(h.Key), Value: slices.Clone(h.Value)}
 	}
+	return c
+}
+
+// Restore returns a new record with the key, the value and the headers of used, and the other fields of saved.
+// A producer may still own used, so Restore neither recycles it nor touches a field that kgo writes.
+func Restore(saved, used *kgo.Record) *kgo.Record {
+	c := shallowCopy(saved)
+	c.Key = used.Key
+	c.Value = used.Value
+	c.Headers = slices.Clone(used.Headers) // a producer's hook may replace a header in place
+	return c
+}
+
+func shallowCopy(r *kgo.Record) *kgo.Record {
+	c := *r
 	if isPooled(r) {
 		c.Context = unpooledContext{r.Context}
 	}
