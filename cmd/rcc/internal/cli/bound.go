@@ -216,11 +216,7 @@ func (a *App) noteTime(flag string, b Bound) {
 	}
 	switch {
 	case b.When.After(time.Now()):
-		text += ", which is in the future and selects the current end of the log"
-		if ahead := strings.TrimLeft(b.Text, "@+"); b.reading == "" && isDuration(ahead) {
-			text += "; for the past, use @-" + ahead
-		}
-		a.Warnf("warning: %s", text)
+		a.Warnf("warning: %s, which is in the future and selects the current end of the log", text)
 	case b.reading == readAsMillis && b.When.Year() < 2001 && b.When.UnixMilli() > 0:
 		a.Warnf("warning: %s; write a date as @2026-01-31, a relative time as @-1h, and an offset without @", text)
 	default:

@@ -73,10 +73,10 @@ func TestTimeSpellings(t *testing.T) {
 		},
 		"2024-03-02T00:00:00.25Z": {"@1709337600.25", "@1709337600250", "@2024-03-02 00:00:00,250"},
 		"2024-03-09T00:00:00Z":    {"now", "@NOW"},
-		"2024-03-16T00:00:00Z":    {"@7d", "@+7d", "@+168h"},
+		"2024-03-16T00:00:00Z":    {"@+7d", "@+168h"},
 		"1970-01-01T00:00:02Z":    {"@2000"},
 		"": {
-			"@02/03/2024", "@2024-02-30", "@2024-03-02 00:00 CET", "@2024-03-02-05", "@-1M", "@-5", "@1h", "7d", "@-99999999d",
+			"@02/03/2024", "@2024-02-30", "@2024-03-02 00:00 CET", "@2024-03-02-05", "@-1M", "@-5", "@1h", "@7d", "7d", "@-99999999d",
 			"@99999999999999999999", "1h@", "@1709337600:1709337700",
 		},
 	} {
@@ -94,7 +94,7 @@ func TestTimeSpellings(t *testing.T) {
 
 func TestInvalidBoundHasHint(t *testing.T) {
 	for in, want := range map[string]string{
-		"strat": "did you mean start?", "stored": "-g GROUP", "last": "--from -1", "json": "-J", "@1h": "@-1h",
+		"strat": "did you mean start?", "stored": "-g GROUP", "last": "--from -1", "json": "-J", "@1h": "@-1h", "@7d": "@-7d",
 		"10:20": "--until END", ":end": "--until END", "e@1709337600000": "--until @TIME",
 	} {
 		var hinted *HintError
@@ -112,7 +112,7 @@ func TestNoteTimes(t *testing.T) {
 		{"@1709337600", "hw", false, `^rcc: --from @1709337600 is 2024-03-02T00:00:00Z \(Unix seconds\)\n$`},
 		{"5", "@2024-03-02", false, `^rcc: --until @2024-03-02 is 2024-03-02T00:00:00Z \(no zone given, using UTC\)\n$`},
 		{"@1709337600", "@-1h", true, `^$`},
-		{"@7d", "hw", true, `^rcc: warning: --from @7d is .* in the future .* use @-7d\n$`},
+		{"@+7d", "hw", true, `^rcc: warning: --from @\+7d is .* in the future `},
 		{"@2999-01-01", "hw", true, `in the future and selects the current end of the log\n$`},
 		{"@202403021200", "hw", true, `^rcc: warning: --from @202403021200 is 1976-`},
 		{"@2024", "hw", true, `^rcc: warning: --from @2024 is 1970-01-01T00:00:02.024Z`},

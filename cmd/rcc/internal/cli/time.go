@@ -18,8 +18,6 @@ const (
 	readAsMillis = "Unix milliseconds"
 )
 
-var wholeDays = regexp.MustCompile(`^\d+d$`)
-
 // parseTime parses a time with an optional prefix that ends in @.
 func parseTime(text string, now time.Time) (Bound, error) {
 	s := text[strings.IndexByte(text, '@')+1:]
@@ -38,7 +36,7 @@ func parseTime(text string, now time.Time) (Bound, error) {
 	if err != nil {
 		return Bound{}, errors.New("want a time such as @2026-01-31, @2026-01-31T08:00:00+01:00, @1769846400 or @-1h")
 	}
-	if s[0] != '-' && s[0] != '+' && !wholeDays.MatchString(text[1:]) { // @7d has always meant @+7d
+	if s[0] != '-' && s[0] != '+' {
 		return Bound{}, &HintError{Err: errors.New("a relative time needs a sign"), Hint: "use @-" + s + " for the past, or @+" + s + " for the future"}
 	}
 	b.When = now.Add(d)
@@ -115,9 +113,4 @@ func parseDuration(s string) (time.Duration, error) {
 		return 0, errors.New("want a duration with a unit, such as 30s, 15m, 2h or 7d")
 	}
 	return d, nil
-}
-
-func isDuration(s string) bool {
-	_, err := parseDuration(s)
-	return err == nil
 }
