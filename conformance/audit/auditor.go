@@ -84,8 +84,7 @@ func (a *auditor) run(ctx context.Context) {
 	if r.From < r.Until {
 		a.err = a.readWithRereads(ctx)
 	}
-	// An operator lets a passed replica lead, so that needs every probe. An audit of leaders is only a sample.
-	if r.UnprobedFrom != nil && a.options.Replicas {
+	if r.UnprobedFrom != nil { // a pass would vouch for offsets that may have the most common fault
 		r.undecided(*r.UnprobedFrom, r.Until, fmt.Sprintf("not probed for omitted transactions, after %d probes; audit these offsets separately", maxRunProbes))
 	}
 	if a.unmarked.cause == maybeRemoved {

@@ -171,9 +171,10 @@ func TestLimitOfProbesIsReported(t *testing.T) {
 	require.Equal(t, new(int64(40002)), result.UnprobedFrom)
 
 	result = r.audit(t, false, 0, log.End())
-	require.Equal(t, audit.Pass, result.Verdict, "released jobs rely on the exit code")
+	require.Equal(t, audit.Inconclusive, result.Verdict)
+	require.Contains(t, result.Undecided[0], "offsets 40002 to 40007: not probed")
 	require.Equal(t, new(int64(40002)), result.UnprobedFrom)
-	require.Nil(t, r.audit(t, false, 40002, log.End()).UnprobedFrom)
+	require.Equal(t, audit.Pass, r.audit(t, false, 40002, log.End()).Verdict)
 }
 
 // Each change of the producer ends a run, but must not probe the earlier runs again.

@@ -34,8 +34,7 @@ type Result struct {
 	// Undecided explains each part of the window that has no verdict.
 	Undecided []string `json:"undecided,omitempty"`
 	// UnprobedFrom is set if the search for [OmittedTransactions] has reached its limit of requests.
-	// The offsets from there to Until have had only the other checks, so audit them separately.
-	// That affects the verdict only under [Options.Replicas].
+	// The offsets from there to Until have had only the other checks, so they are in Undecided. Audit them separately.
 	UnprobedFrom *int64 `json:"unprobed_from,omitempty"`
 	// Replicas lists the brokers that were audited under [Options.Replicas], the leader first.
 	Replicas []int32 `json:"replicas,omitempty"`

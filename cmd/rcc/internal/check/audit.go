@@ -35,8 +35,7 @@ each replica that it reads. It can be more for a small window, or on a broker
 that ignores byte limits.
 
 It also probes each run of aborts for omitted transactions, a common fault of
-Apache Kafka. After 10,000 probes of a replica, the summary names the offsets that
-were not probed. That changes the exit code only with --replicas.
+Apache Kafka.
 
 With --replicas, it audits every in-sync replica, and compares their logs. That
 finds faulty followers before they lead. docs/kafka-faults.md has the repairs.
@@ -71,9 +70,10 @@ batch are unchanged; otherwise the range is read again. A range is inconclusive:
   - if retention deletes it during the partition's audit;
   - if the whole window stays held back for 5 s, or over half of it does and
     that part contains finished transactions;
-  - after a rejected login, or for a missing topic, partition or ACL; or
-  - with --replicas, if a replica is out of sync or refuses consumers, after
-    10,000 probes of one replica, or if 500,000 keys differ at once.
+  - after a rejected login, or for a missing topic, partition or ACL;
+  - after 10,000 probes of one replica; continue with --from; or
+  - with --replicas, if a replica is out of sync or refuses consumers, or if
+    500,000 keys differ at once.
 
 The audit buffers 1 MiB for each of the --parallel partitions, or up to 16 MiB
 if network latency limits throughput. To stay at 1 MiB, pass -X

@@ -98,10 +98,10 @@ func TestAuditSummaryNamesUnprobedOffsets(t *testing.T) {
 	results := []audit.Result{{Verdict: audit.Pass}}
 	require.NotContains(t, NewAudit(nil, results, time.Now(), "", false).Summary, "probe")
 	for i := range int32(5) {
-		results = append(results, audit.Result{Window: audit.Window{Topic: "a", Partition: i, Until: 10}, Verdict: audit.Pass, UnprobedFrom: new(int64(i))})
+		results = append(results, audit.Result{Window: audit.Window{Topic: "a", Partition: i, Until: 10}, Verdict: audit.Inconclusive, UnprobedFrom: new(int64(i))})
 	}
 	r := NewAudit(nil, results, time.Now(), "", false)
-	require.Zero(t, r.ExitCode)
+	require.Equal(t, 4, r.ExitCode)
 	require.Contains(t, r.Summary, "in a/0 offsets 0 to 9, a/1 offsets 1 to 9, a/2 offsets 2 to 9, and 2 more with unprobed_from in JSON")
 }
 
