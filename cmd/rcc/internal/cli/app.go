@@ -193,8 +193,9 @@ type note struct {
 
 // ConfigUse describes how a command uses the client properties.
 type ConfigUse struct {
-	Group     bool // it joins a consumer group, so the group properties apply
-	IgnoreEnv bool // it does not connect to RCC_BROKERS
+	Group          bool // it joins a consumer group, so the group properties apply
+	IgnoreEnv      bool // it does not connect to RCC_BROKERS
+	NeedsIsolation bool // it takes its isolation level from the properties
 }
 
 // LoadConfig loads the client properties from -F and -X. Call it, or
@@ -203,7 +204,9 @@ func (a *App) LoadConfig() error { return a.LoadConfigFor(ConfigUse{}) }
 
 // LoadConfigFor is [App.LoadConfig] for a command with a special use.
 func (a *App) LoadConfigFor(use ConfigUse) error {
-	sources := clientconf.Sources{Files: a.PropertyFiles, Arguments: a.Properties, Brokers: a.Brokers, Group: use.Group, Suggest: Nearest}
+	sources := clientconf.Sources{
+		Files: a.PropertyFiles, Arguments: a.Properties, Brokers: a.Brokers, Group: use.Group, NeedsIsolation: use.NeedsIsolation, Suggest: Nearest,
+	}
 	if !use.IgnoreEnv {
 		sources.DefaultBrokers = a.getenv("RCC_BROKERS")
 	}

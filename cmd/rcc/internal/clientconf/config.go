@@ -13,7 +13,7 @@ import (
 // Config is a validated client configuration.
 type Config struct {
 	Brokers   []string // bootstrap addresses without schemes; empty if unset
-	Isolation string   // read_committed, read_uncommitted, or "" if unset
+	Isolation string   // read_committed, read_uncommitted (never from a file), or "" if unset
 
 	Protocol  string // PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL
 	Mechanism string // empty without SASL
@@ -146,5 +146,10 @@ func (l *loader) configureIsolation() {
 	if !ok {
 		return
 	}
-	l.config.Isolation = l.oneOf(s, "read_committed", "read_uncommitted")
+	switch level := l.oneOf(s, "read_committed", "read_uncommitted"); {
+	case s.file == "" || level != "read_uncommitted":
+		l.config.Isolation = level
+	case l.NeedsIsolation: // Kafka's sample consumer.properties has this line, so it shows no wish for aborted records
+		l.config.warn("%s: ignoring %s=read_uncommitted; to print aborted records too, pass --isolation-level read_uncommitted", s.file, s.key)
+	}
 }

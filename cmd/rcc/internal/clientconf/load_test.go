@@ -44,7 +44,7 @@ func TestPropertiesBecomeOptions(t *testing.T) {
 		bootstrap.servers = a:9092, b ,[::1]:9093
 		client.id=me
 		client.rack=rack-1
-		isolation.level=READ_UNCOMMITTED
+		isolation.level=READ_COMMITTED
 		fetch.min.bytes=2
 		fetch.max.bytes=200000000
 		fetch.wait.max.ms=123
@@ -55,7 +55,7 @@ func TestPropertiesBecomeOptions(t *testing.T) {
 		connections.max.idle.ms=10000`)
 	require.NoError(t, err)
 	require.Equal(t, []string{"a:9092", "b", "[::1]:9093"}, c.Brokers)
-	require.Equal(t, "read_uncommitted", c.Isolation)
+	require.Equal(t, "read_committed", c.Isolation)
 	require.Equal(t, "PLAINTEXT", c.Protocol)
 	require.Equal(t, 8*time.Second, c.DialTimeout)
 	require.Empty(t, c.Warnings)
