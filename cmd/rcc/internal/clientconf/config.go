@@ -14,6 +14,7 @@ import (
 type Config struct {
 	Brokers   []string // bootstrap addresses without schemes; empty if unset
 	Isolation string   // read_committed, read_uncommitted (never from a file), or "" if unset
+	NoCommits bool     // enable.auto.commit is false
 
 	Protocol  string // PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL
 	Mechanism string // empty without SASL
@@ -86,7 +87,7 @@ func (c *Config) Login(ctx context.Context) error {
 	return c.login(ctx)
 }
 
-// Options returns the kgo options for all settings except Brokers and Isolation.
+// Options returns the kgo options for all settings except Brokers, Isolation and NoCommits.
 func (c *Config) Options() []kgo.Opt { return slices.Clone(c.options) }
 
 // TLS reports whether connections are encrypted.

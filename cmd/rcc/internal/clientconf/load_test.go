@@ -260,12 +260,11 @@ func TestGroupProperties(t *testing.T) {
 	require.EqualError(t, err, "f:2: heartbeat.interval.ms: must be less than session.timeout.ms (6000)")
 }
 
-func TestDisabledAutoCommitIsAWarningInAGroup(t *testing.T) {
+func TestFileThatDisablesCommitsIsMentionedInAGroup(t *testing.T) {
 	for _, test := range []struct{ first, second, want string }{
 		{"enable.auto.commit=false", "", "first: enable.auto.commit"},
 		{"enable.auto.commit = FALSE ", "client.id=me", "first: enable.auto.commit"},
 		{"auto.commit.enable=0", "", "first: auto.commit.enable"},
-		{"enable.auto.commit=${env:COMMIT}", "", "first: enable.auto.commit"},
 		{"enable.auto.commit=true", "enable.auto.commit=false", "second: enable.auto.commit"},
 		{"enable.auto.commit=false", "enable.auto.commit=false", "second: enable.auto.commit"},
 		{"enable.auto.commit=false", "enable.auto.commit=true", ""},
@@ -278,12 +277,14 @@ func TestDisabledAutoCommitIsAWarningInAGroup(t *testing.T) {
 			files := mapReader(map[string]string{"first": test.first, "second": test.second})
 			c, err := Load(Sources{Files: []string{"first", "second"}, Group: group, read: files})
 			require.NoError(t, err, test)
-			if !group || test.want == "" {
+			require.Equal(t, group && test.want != "", c.NoCommits, test)
+			if !c.NoCommits {
 				require.Empty(t, c.Warnings, test)
 				continue
 			}
 			require.Len(t, c.Warnings, 1, test)
-			require.Contains(t, c.Warnings[0], test.want+" has no effect: rcc commits")
+			file, key, _ := strings.Cut(test.want, ": ")
+			require.Contains(t, c.Warnings[0], file+": rcc commits nothing, because "+key+" is false")
 		}
 	}
 }

@@ -18,6 +18,7 @@ const (
 	sessionTimeout     = "session.timeout.ms"
 	heartbeatInterval  = "heartbeat.interval.ms"
 	maxPollInterval    = "max.poll.interval.ms"
+	autoCommit         = "enable.auto.commit"
 	commitInterval     = "auto.commit.interval.ms"
 	groupInstanceID    = "group.instance.id"
 	groupProtocol      = "group.protocol"
@@ -73,7 +74,7 @@ const (
 // oauthProperties only to OAUTHBEARER.
 var (
 	groupProperties = []string{
-		sessionTimeout, heartbeatInterval, maxPollInterval, commitInterval, groupInstanceID, groupProtocol, remoteAssignor, assignmentStrategy,
+		sessionTimeout, heartbeatInterval, maxPollInterval, autoCommit, commitInterval, groupInstanceID, groupProtocol, remoteAssignor, assignmentStrategy,
 	}
 	oauthProperties = []string{
 		oauthMethod, oauthGrantType, oauthEndpoint, oauthClientID, oauthClientSecret, oauthScope, oauthExtensions, oauthURLEncode,
@@ -103,6 +104,7 @@ var supportedProperties = func() map[string]bool {
 // aliases maps the second name of a property to its canonical name.
 var aliases = map[string]string{
 	"metadata.broker.list":    bootstrapServers,
+	"auto.commit.enable":      autoCommit,
 	"sasl.mechanisms":         saslMechanism,
 	"fetch.wait.max.ms":       "fetch.max.wait.ms",
 	"fetch.message.max.bytes": "max.partition.fetch.bytes",
@@ -198,8 +200,7 @@ var ignoredProperties = func() map[string]string {
 	for hint, list := range map[string]string{
 		hintGroup:       `group.id`,
 		hintOffsetReset: `auto.offset.reset`,
-		hintCommit: `enable.auto.commit auto.commit.enable enable.auto.offset.store
-			offset.store.method offset.store.path offset.store.sync.interval.ms`,
+		hintCommit:      `enable.auto.offset.store offset.store.method offset.store.path offset.store.sync.interval.ms`,
 		hintProducer: `acks request.required.acks batch.size batch.num.messages linger.ms compression.type compression.codec
 			compression.level buffer.memory retries message.send.max.retries max.in.flight.requests.per.connection
 			max.in.flight enable.idempotence enable.gapless.guarantee transactional.id transaction.timeout.ms

@@ -27,14 +27,14 @@ func (l *loader) oneOf(s setting, choices ...string) string {
 // boolean returns the value of s in any of librdkafka's spellings. For another
 // value, it records a problem and returns true.
 func (l *loader) boolean(s setting) bool {
-	if v := normalize(s.value); v == "F" || v == "0" {
+	switch normalize(s.value) {
+	case "F", "0":
 		return false
+	case "T", "1":
+		return true
 	}
-	return isTrue(s.value) || l.oneOf(s, "true", "false") != "false"
+	return l.oneOf(s, "true", "false") != "false"
 }
-
-// isTrue reports whether value is one of librdkafka's spellings of true.
-func isTrue(value string) bool { return slices.Contains([]string{"TRUE", "T", "1"}, normalize(value)) }
 
 // splitList splits a list at commas and whitespace.
 func splitList(value string) []string {
