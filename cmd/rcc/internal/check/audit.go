@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
-	"github.com/twmb/franz-go/pkg/kgo"
 
 	"example.com/readcommitted/cmd/rcc/internal/checkreport"
 	"example.com/readcommitted/cmd/rcc/internal/cli"
@@ -82,7 +81,7 @@ max.partition.fetch.bytes=1048576. With --replicas, that applies to each replica
 The window ends at the high watermark as of the start, unless --until sets an
 earlier end. To find a transaction's marker, the audit may read further.
 
-` + cli.TimeHelp + `
+` + cli.WindowTimeHelp + `
 
 Exit codes, in order of precedence:
   130  interrupted; the report is partial
@@ -201,7 +200,8 @@ func runAudit(ctx context.Context, a *cli.App, f *auditFlags, version string) er
 	if f.allTopics {
 		subject = cli.Plural(int64(len(topics)), "topic")
 	}
-	windows, unreadable := f.windows(ctx, client, topics)
+	leaders := &leader.Client{Kgo: client, RetryTimeout: cli.RequestTimeout, Throttle: throttle, MaxPartitionBytes: a.Config.MaxPartitionBytes}
+	windows, unreadable := f.windows(ctx, leaders, topics)
 	var total int64
 	for _, w := range windows {
 		total += w.Until - w.From
@@ -236,13 +236,12 @@ func runAudit(ctx context.Context, a *cli.App, f *auditFlags, version string) er
 
 // windows resolves the bounds for every selected partition. It returns a result for
 // each topic or partition whose offsets are unavailable.
-func (f *auditFlags) windows(ctx context.Context, client *kgo.Client, topics []string) (windows []audit.Window, unreadable []audit.Result) {
+func (f *auditFlags) windows(ctx context.Context, leaders *leader.Client, topics []string) (windows []audit.Window, unreadable []audit.Result) {
 	skip := func(topic string, partition int32, err error) {
 		unreadable = append(unreadable, audit.Result{
 			Window: audit.Window{Topic: topic, Partition: partition}, Verdict: audit.Inconclusive, Undecided: []string{cli.OneLine(err.Error())},
 		})
 	}
-	leaders := &leader.Client{Kgo: client, RetryTimeout: cli.RequestTimeout}
 	described := leaders.Describe(ctx, topics...)
 	var selected []*leader.Partition
 	for _, name := range topics {
@@ -260,7 +259,8 @@ func (f *auditFlags) windows(ctx context.Context, client *kgo.Client, topics []s
 		}
 	}
 	leaders.LoadOffsets(ctx, selected)
-	fromTimes, untilTimes := leaders.OffsetsAt(ctx, selected, f.from.Bound), leaders.OffsetsAt(ctx, selected, f.until.Bound)
+	// The start may be a marker, so that the audit of an outage covers what was written then, however old its timestamps are.
+	fromTimes, untilTimes := leaders.OffsetsAt(ctx, selected, f.from.Bound), leaders.RecordsAt(ctx, selected, f.until.Bound)
 	for _, p := range selected {
 		if p.Err != nil {
 			skip(p.Topic, p.Index, p.Err)

@@ -36,6 +36,9 @@ type Bound struct {
 	reading string // how a time that could mean several things was read
 }
 
+// Millis returns the time of [AtTime] as a Kafka timestamp. It is never negative, because those have special meanings.
+func (b Bound) Millis() int64 { return max(0, b.When.UnixMilli()) }
+
 // LogOffsets holds the offsets of a partition that a bound can refer to.
 type LogOffsets struct {
 	Start, LSO, HW int64

@@ -39,7 +39,7 @@ func heldFrom(pos rcconsumer.Position, offset int64) bool {
 func (r *reader) updateHold(p *partitionState, pos rcconsumer.Position) {
 	at, held := asHold(pos.Hold)
 	switch {
-	case !held, !p.active(), p.unassigned, p.awaitsEnd: // the read needs no record at the position, or the marker has come
+	case !held, !p.active(), p.unassigned, p.awaitsEnd && !p.seeksUntil: // the read needs no record at the position, or the marker has come
 		p.hold = nil
 		return
 	case r.remaining == 0: // a new hold has kept nothing from the read

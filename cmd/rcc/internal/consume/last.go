@@ -44,7 +44,8 @@ type lastFinder struct {
 }
 
 // start returns the ranges that do not fail, each from the first of its last records. They must begin at the
-// end of the log. One that ends later awaits its end instead, because its last records are not yet known.
+// end of the log, or where the time of --until may be. One that ends later awaits its end instead, because its last
+// records are not yet known.
 func (f *lastFinder) start(ctx context.Context, ranges []offsetRange, failed *failures) (started []offsetRange, err error) {
 	var reached []*offsetRange
 	for i := range ranges {

@@ -19,7 +19,7 @@ import (
 const noEnd = -1
 
 // offsetRange is the range of offsets to read from one partition. The bounds are
-// resolved once, so new records do not extend a bounded read.
+// resolved once, so new records do not extend a bounded read. Only its timeBounds narrow it later.
 type offsetRange struct {
 	topic     string
 	partition int32
@@ -30,10 +30,11 @@ type offsetRange struct {
 	committed   int64 // the group's committed offset, if hasCommit
 	hasCommit   bool
 	note        string // warning to print if the start offset was adjusted
+	timeBounds
 
 	// These are for --last:
 	leader *leader.Partition
-	// awaitsEnd is set until the log reaches until. Meanwhile from is the end of the log, and nothing is printed.
+	// awaitsEnd is set until the log reaches until, or a record the time of --until. Meanwhile nothing is printed.
 	awaitsEnd bool
 }
 
@@ -51,12 +52,31 @@ func (rng offsetRange) commitBeyond(high int64) bool { return rng.hasCommit && r
 
 func (rng offsetRange) String() string {
 	if rng.awaitsEnd {
-		return fmt.Sprintf("%s once it reaches %d", rng.name(), rng.until)
+		return fmt.Sprintf("%s once it reaches %s", rng.name(), rng.untilText())
 	}
-	if rng.until == noEnd {
-		return fmt.Sprintf("%s from %d", rng.name(), rng.from)
+	text := fmt.Sprintf("%s from %d", rng.name(), rng.from)
+	if rng.skipEnd > 0 {
+		text += " or later"
 	}
-	return fmt.Sprintf("%s from %d until %d", rng.name(), rng.from, rng.until)
+	if rng.until != noEnd {
+		text += " until " + rng.untilText()
+	}
+	return text
+}
+
+func (rng offsetRange) untilText() string {
+	if rng.seeksUntil {
+		return fmt.Sprintf("the time or %d", rng.until)
+	}
+	return formatOffset(rng.until)
+}
+
+// readableEnd returns the LSO at read_committed and the high watermark at read_uncommitted, as of the range's resolution.
+func (rng offsetRange) readableEnd(spec readSpec) int64 {
+	if spec.uncommitted {
+		return rng.highWatermark
+	}
+	return rng.lastStable
 }
 
 // readSpec holds the topics, partitions and bounds from the command line.
@@ -155,16 +175,14 @@ func offsetsError(p *leader.Partition) error {
 // resolve converts the bounds to offsets. A start outside the log is clamped,
 // with a warning. The end may be past the log end, in which case the read waits.
 func (rng *offsetRange) resolve(spec readSpec, fromTime, untilTime int64) {
-	log := cli.LogOffsets{Start: rng.logStart, LSO: rng.lastStable, HW: rng.highWatermark, End: rng.lastStable}
-	if spec.uncommitted {
-		log.End = rng.highWatermark
-	}
+	log := cli.LogOffsets{Start: rng.logStart, LSO: rng.lastStable, HW: rng.highWatermark, End: rng.readableEnd(spec)}
 	rng.from = rng.startOffset(spec.from, log, fromTime)
 	rng.clampStart()
 	rng.until = noEnd
 	if spec.until.Kind != cli.Never {
 		rng.until = spec.until.Offset(log, untilTime)
 	}
+	rng.resolveTimes(spec, untilTime)
 }
 
 // clampStart moves a start outside the log to the nearest offset in it.
@@ -200,6 +218,7 @@ func describeRanges(ranges []offsetRange) string {
 		return strings.Join(parts, ", ")
 	}
 	var offsets int64
+	qualifier := ""
 	for _, rng := range ranges {
 		if rng.until == noEnd {
 			return fmt.Sprintf("%d partitions, no end", len(ranges))
@@ -207,9 +226,12 @@ func describeRanges(ranges []offsetRange) string {
 		if rng.awaitsEnd {
 			return fmt.Sprintf("%d partitions, each once it reaches its end", len(ranges))
 		}
+		if rng.skipEnd > 0 || rng.seeksUntil {
+			qualifier = "at most "
+		}
 		offsets += max(0, rng.until-rng.from)
 	}
-	return fmt.Sprintf("%d partitions, %d offsets", len(ranges), offsets)
+	return fmt.Sprintf("%d partitions, %s%d offsets", len(ranges), qualifier, offsets)
 }
 
 // describeTopics returns the topics' metadata, or an error if one does not exist.

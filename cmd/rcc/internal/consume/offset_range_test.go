@@ -27,7 +27,7 @@ func TestOffsetRangeResolvesBounds(t *testing.T) {
 		{name: "end is the high watermark", from: cli.Bound{Kind: cli.FromEnd}, until: cli.Bound{Kind: cli.Never}, uncommitted: true, want: [2]int64{80, noEnd}},
 		{name: "relative to the LSO", from: cli.Bound{Kind: cli.BeforeEnd, N: 5}, until: cli.Bound{Kind: cli.AtStable}, want: [2]int64{45, 50}},
 		{name: "relative start below the log start", from: cli.Bound{Kind: cli.BeforeEnd, N: math.MaxInt64}, until: cli.Bound{Kind: cli.AtStable}, want: [2]int64{10, 50}},
-		{name: "times", from: cli.Bound{Kind: cli.AtTime}, until: cli.Bound{Kind: cli.AtTime}, want: [2]int64{fromTime, untilTime}},
+		{name: "times", from: cli.Bound{Kind: cli.AtTime}, until: cli.Bound{Kind: cli.AtTime}, want: [2]int64{fromTime, 50}},
 		{name: "offsets", from: cli.Bound{Kind: cli.AtOffset, N: 20}, until: cli.Bound{Kind: cli.AtOffset, N: 30}, want: [2]int64{20, 30}},
 		{name: "below the log start", from: cli.Bound{Kind: cli.AtOffset, N: 3}, until: cli.Bound{Kind: cli.Never}, want: [2]int64{10, noEnd}, note: true},
 		{name: "beyond the end", from: cli.Bound{Kind: cli.AtOffset, N: 81}, until: cli.Bound{Kind: cli.Never}, want: [2]int64{80, noEnd}, note: true},

@@ -13,7 +13,7 @@ func newProgressBar(a *cli.App, partitions []*partitionState) *cli.ProgressBar {
 		if p.until == noEnd || p.awaitsEnd {
 			return nil
 		}
-		total += max(0, p.until-p.from)
+		total += p.size
 	}
 	return a.NewProgressBar(total, "offsets")
 }

@@ -30,7 +30,7 @@ func printSummary(a *cli.App, r *reader) {
 			s = sumStats(s, stats[p.topic][p.partition])
 		}
 		pos, ok := r.position(p)
-		unprinted := s.DeliveredRecords > p.printed // a write to stdout failed
+		unprinted := s.DeliveredRecords > p.printed // a bound has left records out, or a write to stdout failed
 		summary := partitionSummary{printed: p.printed, overfetched: unprinted || r.fetchedPastEnd(p, pos), PartitionStats: s}
 		if p.hold != nil {
 			summary.held = 1

@@ -59,6 +59,7 @@ func (w *warnings) take(label, advice string) (lines []string) {
 type partitionRead struct {
 	from            int64
 	printed, passed int64 // exclusive
+	skipped         int64 // a start by time has printed nothing below it
 	// The anomalies that wait for the read. The unmarked ones must not displace one that decides the exit code.
 	wrong, unmarked []rcconsumer.Anomaly
 }
@@ -117,6 +118,15 @@ func (w *wrongVerdicts) advance(topic string, partition int32, printed, passed i
 	}
 }
 
+// skip records that the offsets before end were read only to find the start.
+func (w *wrongVerdicts) skip(topic string, partition int32, end int64) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if read := w.reads[txns.TopicPartition{Topic: topic, Partition: partition}]; read != nil {
+		read.skipped = end
+	}
+}
+
 // revoke ends the read of a partition at its last commit.
 func (w *wrongVerdicts) revoke(topic string, partition int32, committed int64) {
 	w.mu.Lock()
@@ -146,13 +156,14 @@ func (w *wrongVerdicts) settleLocked(read *partitionRead, ended bool) {
 }
 
 func (read *partitionRead) describe(a rcconsumer.Anomaly) (line string, covered bool) {
-	harm, marker, end := "skipped committed", "commit", read.passed
+	harm, marker, from, end := "skipped committed", "commit", read.from, read.passed
 	if a.Kind == rcconsumer.AnomalyKindLeaked {
 		harm = "printed aborted"
 		marker = "abort"
+		from = max(from, read.skipped)
 		end = read.printed
 	}
-	first, last := max(a.Offset, read.from), min(a.MarkerOffset, end)-1
+	first, last := max(a.Offset, from), min(a.MarkerOffset, end)-1
 	return fmt.Sprintf("%s/%d: %s records of producer %d within offsets %d to %d; their %s marker is at offset %d",
 		a.Topic, a.Partition, harm, a.ProducerID, first, last, marker, a.MarkerOffset), first <= last
 }

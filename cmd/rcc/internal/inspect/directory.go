@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"example.com/readcommitted/cmd/rcc/internal/cli"
+	"example.com/readcommitted/cmd/rcc/internal/leader"
 	"example.com/readcommitted/segment"
 )
 
@@ -26,24 +27,34 @@ func (*directory) transactionalIDs(context.Context, []int64) map[int64]string { 
 
 func (d *directory) offsetAt(ctx context.Context, when time.Time) (int64, error) {
 	offset := int64(-1)
-	ms := when.UnixMilli()
+	err := d.scanUntil(ctx, func(b *segment.Batch) (done bool, err error) {
+		offset, err = leader.FirstAt(b, when.UnixMilli(), d.log.StartOffset)
+		return offset >= 0, err
+	})
+	return offset, err
+}
+
+func (d *directory) recordAt(ctx context.Context, when time.Time) (int64, error) {
+	search := leader.NewTimeSearch(when.UnixMilli(), d.log.StartOffset)
+	err := d.scanUntil(ctx, func(b *segment.Batch) (done bool, err error) {
+		err = search.Add(b)
+		return search.Done(), err
+	})
+	return search.Offset(), err
+}
+
+func (d *directory) scanUntil(ctx context.Context, visit func(*segment.Batch) (done bool, err error)) error {
 	_, err := d.scan(ctx, 0, segment.Visitor{Batch: func(b *segment.Batch, _ *segment.Transaction) error {
-		if b.Magic() == 2 && b.MaxTimestamp() < ms {
-			return nil
-		}
-		records, err := b.Decode(d.log.StartOffset)
-		for _, r := range records {
-			if r.Timestamp.UnixMilli() >= ms {
-				offset = r.Offset
-				return errDone
-			}
+		done, err := visit(b)
+		if done {
+			return errDone
 		}
 		return err
 	}})
 	if errors.Is(err, errDone) {
-		err = nil
+		return nil
 	}
-	return offset, err
+	return err
 }
 
 // scan starts at the first segment, because the LSO depends on earlier transactions.

@@ -80,7 +80,8 @@ func TestTimelineBounds(t *testing.T) {
 	writeLog(t, map[int]bt.Log{0: {bt.Data(0, 3), bt.Data(4, 5).Txn(7), bt.Data(6, 6)}})
 	at := func(offset int64) string { return fmt.Sprint("@", bt.Timestamp(offset)) }
 	for bounds, want := range map[[2]string][2]int64{
-		{"earliest", "stable"}: {0, 4}, {"-2", "hw"}: {5, 7}, {at(2), at(5)}: {2, 5}, {"1", "@+1h"}: {1, 7},
+		{"earliest", "stable"}: {0, 4}, {"-2", "hw"}: {5, 7}, {at(2), at(3)}: {2, 3}, {"1", "@+1h"}: {1, 7},
+		{at(5), at(5)}: {5, 6}, // only the start can be a record of an open transaction
 	} {
 		chart := rccJSON[timeline](t, 0, "timeline", "orders-0", "-o", bounds[0], "-e", bounds[1]).Charts[0]
 		require.Equal(t, want, [2]int64{chart.StartOffset, chart.EndOffset}, bounds)

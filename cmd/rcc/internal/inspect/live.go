@@ -103,15 +103,33 @@ func (s *liveScan) finish(ctx context.Context) (summary segment.Summary, err err
 	return summary, err
 }
 
-// offsetAt looks a time up in all selected partitions when the first one needs it.
+// timeQuery identifies a call of offsetAt or recordAt.
+type timeQuery struct {
+	when        time.Time
+	recordsOnly bool
+}
+
 func (l *live) offsetAt(ctx context.Context, when time.Time) (int64, error) {
-	bound := cli.Bound{Kind: cli.AtTime, When: when}
-	if l.atTime[when] == nil {
-		l.atTime[when] = l.client.OffsetsAt(ctx, l.partitions, bound)
+	return l.lookUp(ctx, timeQuery{when: when})
+}
+
+func (l *live) recordAt(ctx context.Context, when time.Time) (int64, error) {
+	return l.lookUp(ctx, timeQuery{when: when, recordsOnly: true})
+}
+
+// lookUp looks a time up in all selected partitions when the first one needs it.
+func (l *live) lookUp(ctx context.Context, q timeQuery) (int64, error) {
+	bound := cli.Bound{Kind: cli.AtTime, When: q.when}
+	find := l.client.OffsetsAt
+	if q.recordsOnly {
+		find = l.client.RecordsAt
 	}
-	offset, ok := l.atTime[when][l.at]
+	if l.atTime[q] == nil {
+		l.atTime[q] = find(ctx, l.partitions, bound)
+	}
+	offset, ok := l.atTime[q][l.at]
 	if !ok {
-		offset = l.client.OffsetsAt(ctx, []*leader.Partition{l.at}, bound)[l.at]
+		offset = find(ctx, []*leader.Partition{l.at}, bound)[l.at]
 	}
 	return offset, l.at.Err
 }

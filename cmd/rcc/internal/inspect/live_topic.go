@@ -26,7 +26,7 @@ type liveTopic struct {
 	partitions []*leader.Partition
 	problems   *cli.LogProblems
 	policy     func() cleanupPolicy
-	atTime     map[time.Time]map[*leader.Partition]int64 // offsets, for the current samples
+	atTime     map[timeQuery]map[*leader.Partition]int64 // offsets, for the current samples
 	noNames    bool                                      // ListTransactions timed out
 	notFences  map[*leader.Partition]bool                // a scan has ended with errNotFences
 	noteFences sync.Once
@@ -41,7 +41,7 @@ func (t *target) openTopic(ctx context.Context, client *kgo.Client) (*liveTopic,
 			t.app.WarnUnreachable()
 		},
 	}}
-	lt.atTime = map[time.Time]map[*leader.Partition]int64{}
+	lt.atTime = map[timeQuery]map[*leader.Partition]int64{}
 	lt.notFences = map[*leader.Partition]bool{}
 	lt.policy = lazyPolicy(ctx, lt.client, t.topic)
 	topic := lt.client.Describe(ctx, t.topic)[t.topic]

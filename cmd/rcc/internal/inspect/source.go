@@ -18,6 +18,8 @@ type source interface {
 	scan(ctx context.Context, from int64, v segment.Visitor) (segment.Summary, error)
 	// offsetAt returns the first offset with a timestamp at or after when, or -1.
 	offsetAt(ctx context.Context, when time.Time) (int64, error)
+	// recordAt is like offsetAt, but finds only a plain or committed record.
+	recordAt(ctx context.Context, when time.Time) (int64, error)
 	// listedFrom returns the first offset with which a read_committed response that ends at an
 	// aborted batch lists its transaction, or notListed. An error means that it cannot tell.
 	listedFrom(ctx context.Context, batch *header) (int64, error)

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"time"
 
 	"github.com/spf13/cobra"
 
@@ -28,7 +29,7 @@ open record takes the whole cell. Open transactions get rows first, then the bus
 of the first 500 producers; the others share a row. Use --from and --until to zoom
 in; the end is the high watermark, or the end of a directory.
 
-` + cli.TimeHelp
+` + cli.WindowTimeHelp
 
 const minWidth, maxWidth = 40, 1000
 
@@ -182,8 +183,8 @@ func (tl *timeline) frame(ctx context.Context, s source) (picture.Chart, error) 
 		o.lso = summary.LastStableOffset
 		o.hw = summary.EndOffset
 	}
-	from, fromErr := resolveBound(ctx, s, o, tl.from.Bound)
-	until, untilErr := resolveBound(ctx, s, o, tl.until.Bound)
+	from, fromErr := resolveBound(ctx, s.offsetAt, o, tl.from.Bound)
+	until, untilErr := resolveBound(ctx, s.recordAt, o, tl.until.Bound)
 	if err := cmp.Or(fromErr, untilErr); err != nil {
 		return picture.Chart{}, err
 	}
@@ -198,10 +199,10 @@ func (tl *timeline) frame(ctx context.Context, s source) (picture.Chart, error) 
 }
 
 // resolveBound returns the offset of a bound, which may be outside the log.
-func resolveBound(ctx context.Context, s source, o origin, b cli.Bound) (offset int64, err error) {
+func resolveBound(ctx context.Context, lookUp func(context.Context, time.Time) (int64, error), o origin, b cli.Bound) (offset int64, err error) {
 	var atTime int64
 	if b.Kind == cli.AtTime {
-		atTime, err = s.offsetAt(ctx, b.When)
+		atTime, err = lookUp(ctx, b.When)
 	}
 	return b.Offset(cli.LogOffsets{Start: o.start, LSO: o.lso, HW: o.hw, End: o.hw}, atTime), err
 }

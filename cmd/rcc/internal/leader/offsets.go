@@ -46,14 +46,13 @@ func (c *Client) LoadOffsets(ctx context.Context, partitions []*Partition) {
 }
 
 // OffsetsAt returns each partition's first offset at or after the time of a bound, or
-// -1 if there is none. It returns nil for other kinds of bound.
+// -1 if there is none. That may be a marker or an aborted record. It returns nil for other kinds of bound.
 func (c *Client) OffsetsAt(ctx context.Context, partitions []*Partition, b cli.Bound) map[*Partition]int64 {
 	if b.Kind != cli.AtTime {
 		return nil
 	}
-	at := max(0, b.When.UnixMilli()) // negative timestamps have special meanings
 	offsets := make(map[*Partition]int64, len(partitions))
-	for p, listed := range c.lookUp(ctx, partitions, "offset at "+b.Text, func(*Partition) int64 { return at }) {
+	for p, listed := range c.lookUp(ctx, partitions, "offset at "+b.Text, func(*Partition) int64 { return b.Millis() }) {
 		offsets[p] = listed.Offset
 	}
 	return offsets
