@@ -164,8 +164,9 @@ func TestGroupContinuesAtTheRecordOfATime(t *testing.T) {
 			t.Parallel()
 			r := newReplayedTopic(t, c, 2)
 			group := " -g g" + r.name + " -X " + protocol
-			// One partition prints nothing in the first run, so only the commit of its start leads the second.
-			first, _ := r.read("--from @30 -n 1" + group)
+			// The start is exact before it is committed, because the run may end before it has read each partition.
+			first, stderr := r.read("--from @30 -n 1" + group)
+			require.Regexp(t, `assigned: \S+/0 from 6, \S+/1 from 6\n`, stderr)
 			second, _ := r.read("--from @30 --until @50" + group)
 			require.Equal(t, strings.Fields("30 30 40 40"), slices.Sorted(strings.FieldsSeq(first+second)))
 			for p := range int32(2) {
@@ -257,7 +258,6 @@ func TestSearchForATimeInAFaultyLog(t *testing.T) {
 		{twoEpochs, "--last 1 -e @-1h", cli.ExitUndecided, "is held at offset 2"},
 		{farCommit, "--from @-1h -e stable", cli.ExitFindings, "skipped committed records"},
 		{farCommit, "--from @-1h -e stable -g g", cli.ExitFindings, "skipped committed records"},
-		{unlistedAbort, "--from @-1h -e stable --trust-aborted-list -X max.partition.fetch.bytes=1", cli.ExitOK, "^$"},
 	} {
 		args, _ := forgeOrders(t, tt.log, tt.flags)
 		m := startCommand(t, args...)

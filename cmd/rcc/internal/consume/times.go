@@ -47,7 +47,8 @@ func (rng *offsetRange) resolveTimes(spec readSpec, listedUntil int64) {
 	rng.seeksUntil = true
 	rng.until = rng.highWatermark
 	if end := rng.readableEnd(spec); listedUntil >= 0 && listedUntil <= end {
-		// The open transactions have begun after the time, by the log's order. One that hangs must not block this read.
+		// The log has reached the time before any open transaction began, so one that hangs must not block this read.
+		// If only a marker has reached it, the read ends with a warning.
 		rng.until = end
 		if spec.last > 0 { // no earlier record can have reached the time
 			rng.from = listedUntil
