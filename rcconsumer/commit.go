@@ -18,7 +18,8 @@ import (
 // Partitions that were revoked, including by LeaveGroup, are skipped without an
 // error. Use [Consumer.CommitRecords] to detect that case.
 //
-// All commit methods treat a nil context as one that Close cancels.
+// All commit methods treat a nil context as one that Close cancels. They split the
+// offsets of thousands of partitions among several requests.
 func (c *Consumer) CommitUncommittedOffsets(ctx context.Context) error {
 	if c.group == nil {
 		return c.cl.CommitUncommittedOffsets(ctx)

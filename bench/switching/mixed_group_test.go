@@ -25,7 +25,7 @@ import (
 func TestMixedGroup(t *testing.T) {
 	fromSarama := []kgo.Opt{
 		kgo.Balancers(kgo.RangeBalancer()), kgo.ConsumeStartOffset(kgo.NewOffset().AtEnd()), kgo.AutoCommitInterval(time.Second),
-		kgo.AutoCommitMarks(), rcconsumer.CommitStartOffset(true),
+		kgo.AutoCommitMarks(),
 	}
 	fromConfluent := slices.Concat(fromSarama, []kgo.Opt{kgo.Balancers(kgo.RangeBalancer(), kgo.RoundRobinBalancer())})
 	for _, from := range []replacement{

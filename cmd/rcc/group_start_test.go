@@ -103,6 +103,12 @@ func TestGroupKeepsItsStart(t *testing.T) {
 		"end":         twoRuns("end", "old"),
 		"empty topic": twoRuns("end"),
 		"past time":   twoRuns("@-2s", "old"),
+		"added partition": func(t *testing.T, g *newGroup) {
+			g.produce("old")
+			require.Empty(t, g.read("-e stable --from end"))
+			addPartition(t, g.cluster, g.name, 2, "a", "b")
+			require.Equal(t, []string{"a", "b"}, g.read("-e stable --from -1"))
+		},
 		"partition without output": func(t *testing.T, g *newGroup) {
 			g.produce("old", "a", "b")
 			first := g.read("--from -2 -n 1")

@@ -29,6 +29,7 @@ type offsetRange struct {
 	from, until int64
 	committed   int64 // the group's committed offset, if hasCommit
 	hasCommit   bool
+	late        bool   // it has no commit, and is younger than the group
 	note        string // warning to print if the start offset was adjusted
 	timeBounds
 
@@ -200,10 +201,14 @@ func (rng *offsetRange) clampStart() {
 // committed offset past the high watermark is kept, because a new leader's high
 // watermark may still be catching up.
 func (rng *offsetRange) startOffset(from cli.Bound, log cli.LogOffsets, fromTime int64) int64 {
-	if rng.hasCommit {
+	switch {
+	case rng.hasCommit:
 		return rng.committed
+	case rng.late:
+		return log.Start
+	default:
+		return from.Offset(log, fromTime)
 	}
-	return from.Offset(log, fromTime)
 }
 
 // describeRanges formats the ranges on one line, or only their totals if there
