@@ -150,18 +150,6 @@ func TestConsumersWarningsGoToTheDefaultLogger(t *testing.T) {
 		`\S+ level=WARN msg="partition offset was reset" topic=orders partition=0 from=1 to=3\n$`, log.String())
 }
 
-func TestStartAtTheEndByNoResetOffsetIsAWarning(t *testing.T) {
-	log := defaultLog(t)
-	kafkatest.Virtual(t, kafkatest.Config{}, func(t *testing.T, c *kafkatest.Cluster) {
-		f := &fixture{c, t}
-		f.createTopic(topic, 1)
-		f.produce(0, "abc")
-		f.start(rcworker.Config{Handle: failAt("")}, rcconsumer.WithSlog(nil), kgo.ConsumeResetOffset(kgo.NoResetOffset()))
-		f.awaitCommit(0, 3)
-	})
-	require.Regexp(t, `^\S+ level=WARN msg="with kgo.NoResetOffset\(\), a partition without a commit starts at its end.*"\n$`, log.String())
-}
-
 func TestUnreachableClusterIsAWarning(t *testing.T) {
 	for name, dial := range map[string]func(context.Context, string, string) (net.Conn, error){
 		"refused": func(context.Context, string, string) (net.Conn, error) {

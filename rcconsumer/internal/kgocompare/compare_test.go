@@ -32,8 +32,8 @@ const (
 	// A resume cancels a long poll, so that the partition need not wait for it. That costs a
 	// connection, at most this many times a second.
 	interruptsPerSecond = 3
-	// Commits also pass markers, aborted records and deleted ones; and auto-commit records a start at
-	// the end. See checkCommits.
+	// Commits also pass markers, aborted records and deleted ones; and auto-commit, also of marks, records
+	// a start at the end. See checkCommits.
 )
 
 func TestRandomProgramsMatchKgo(t *testing.T) {
@@ -217,8 +217,14 @@ func (c *comparison) checkCommits() {
 					kgos = d.offset + 1
 				}
 			}
-		case c.Commits == autoCommit && c.skipsBacklog() && len(c.want[p]) == 0:
+		case (c.Commits == autoCommit || c.Commits == markRecords) && c.skipsBacklog() && len(c.want[p]) == 0:
 			kgos = l.hw
+		case c.Commits == neverMark && c.skipsBacklog() && ours != expiredCommit:
+			// The start is committed, and nothing after it. A reset is, only if no record precedes the next auto-commit.
+			kgos = l.hw
+			if len(c.want[p]) > 0 {
+				kgos = c.want[p][0].offset
+			}
 		}
 		c.Applies("commits", kgos > 0)
 		if unread(ours) != unread(kgos) {
