@@ -85,7 +85,7 @@ func (c timedClient) read(b *testing.B, r timedRead) measures {
 
 	args := []string{"-client", c.kind, "-broker", r.broker, "-topic", r.topic, "-id", r.clientID, "-records", strconv.Itoa(r.records), fmt.Sprint("-ages=", r.tails)}
 	if c.kind == "rcc" {
-		args = []string{"consume", r.topic, "-b", r.broker, "-q", "-n", strconv.Itoa(r.records), "-f", `\n`}
+		args = []string{"consume", r.topic, "-b", r.broker, "-q", "-n", strconv.Itoa(r.records), "-f", `%h{%k}\n`}
 	}
 	cmd := exec.CommandContext(b.Context(), c.program, args...)
 	cmd.Stderr = os.Stderr

@@ -2,6 +2,7 @@ package rcconsumer_test
 
 import (
 	"fmt"
+	"log/slog"
 	"slices"
 	"testing"
 	"time"
@@ -251,6 +252,23 @@ func TestTurnsKeepTheFetchOrder(t *testing.T) {
 				require.Less(t, env.Elapsed()-written, time.Second)
 			}
 		}
+	})
+}
+
+// Offset 0 is read again, because a gap precedes its marker. That has wasted no range of read-ahead.
+func TestSecondReadBeforeABacklogDoesNotPauseReadAhead(t *testing.T) {
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
+		log := batchtest.Log{recordOf(0, 7), batchtest.Data(5, 5).Size(600_000), batchtest.Data(6, 6).Size(600_000), batchtest.Commit(7, 7)}
+		for offset := int64(8); offset < 128; offset++ {
+			log = append(log, batchtest.Data(offset, offset).Size(250_000))
+		}
+		env.Stub(0, log...)
+		env.Update(func() { env.FetchDelay = 200 * time.Millisecond })
+		var runs rctest.AheadRuns
+		c := env.Consumer(rctest.StartAt(0), requireMarkers, rcconsumer.WithSlog(slog.New(runs.Handler())))
+		rctest.Read(t, c, 123)
+		c.Close()
+		require.Positive(t, runs.Count())
 	})
 }
 

@@ -17,7 +17,8 @@ type aheadState struct {
 	gen       uint64
 	notBefore time.Time // after a range that brought no records
 	// sinceJump is the bytes that the fetcher has read since a wait for markers last moved the fetch offset
-	// within a backlog, if jumped is set. Each such jump wastes the ranges that were read ahead.
+	// of a stream, if jumped is set. Each such jump wastes the ranges that were read ahead. The fetcher's own jumps do not
+	// count: with many partitions, nearly each has one, and read-ahead would never start.
 	sinceJump int64
 	jumped    bool
 }
@@ -25,12 +26,9 @@ type aheadState struct {
 // steadyWindows is the number of read-ahead's windows that must follow a jump.
 const steadyWindows = 8
 
-func (pa *aheadState) recordJump(jumped bool, bytes int) {
-	pa.sinceJump += int64(bytes)
-	if jumped {
-		pa.jumped = true
-		pa.sinceJump = 0
-	}
+func (pa *aheadState) recordJump() {
+	pa.jumped = true
+	pa.sinceJump = 0
 }
 
 func (pa *aheadState) steady(l readahead.Limits) bool {
@@ -203,7 +201,9 @@ func (s *Stream) Deliver(pr *Response, extent readahead.Extent, offset int64) (a
 
 		// After a jump back, a cached range could be older than the markers that would decide it.
 		ok = result.Progressed && !result.BadBatch && !result.jumped
-		p.ahead.recordJump(result.jumped && p.cursor.ExpectsData(p.pos.end()), 0)
+		if result.jumped && p.cursor.ExpectsData(p.pos.end()) {
+			p.ahead.recordJump()
+		}
 		// The log may have grown while the range was cached, so CaughtUp must not trust its end offset.
 		p.setOutdatedLocked(!p.cursor.ExpectsData(p.pos.end()) && time.Since(pr.Received) > MaxEndsAge)
 		p.extent = extent

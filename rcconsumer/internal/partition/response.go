@@ -205,8 +205,7 @@ func (p *State) handleRecordsLocked(received *Response) FetchResult {
 		result.Sample = p.measureLocked(pr, extent)
 	}
 	if result.Progressed {
-		// A look-ahead is at the LSO, where nothing is read ahead. Its jump back must not keep a later backlog from that.
-		p.ahead.recordJump(result.jumped && !pr.Target.looksAhead && !p.cursor.Wait().LooksAhead() && p.cursor.ExpectsData(p.pos.end()), len(pr.Part.RecordBatches))
+		p.ahead.sinceJump += int64(len(pr.Part.RecordBatches))
 		p.cutShort = p.events.Live && p.displacedLocked(pr)
 		result.Displaced = p.cutShort
 	}
