@@ -38,8 +38,9 @@ func (cr *commitRequest) sendExcess(ctx context.Context, req *kmsg.OffsetCommitR
 
 // splitCommit returns two requests: one for the leading offsets that fit, and one for the others.
 func splitCommit(req *kmsg.OffsetCommitRequest) (first, rest *kmsg.OffsetCommitRequest) {
-	first, rest = new(*req), new(*req)
+	first = new(*req)
 	first.Topics = nil
+	rest = new(*req)
 	rest.Topics = nil
 	var size commitsize.Counter
 	for _, t := range req.Topics {

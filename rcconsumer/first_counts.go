@@ -84,7 +84,8 @@ func (m *metadata) requestFromSeveral(ctx context.Context, brokers []kmsg.Metada
 			if resp == nil {
 				continue
 			}
-			if responses = append(responses, resp); len(responses) == countResponses {
+			responses = append(responses, resp)
+			if len(responses) == countResponses {
 				return responses
 			}
 			slow = time.After(broker.SlowAfter)

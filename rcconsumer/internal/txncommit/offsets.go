@@ -100,7 +100,8 @@ func (o Offsets) split() (parts []*kmsg.TxnOffsetCommitRequest) {
 				t.Partitions = rest[:n]
 				topics = append(topics, t)
 			}
-			if rest = rest[n:]; len(rest) > 0 {
+			rest = rest[n:]
+			if len(rest) > 0 {
 				finishPart()
 			}
 		}
