@@ -8,9 +8,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"log"
 	"os"
 	"os/signal"
+	"slices"
 	"syscall"
 	"time"
 
@@ -45,6 +47,13 @@ var errRefused = errors.New("the handler refuses this record")
 type child struct {
 	broker, topic, group string
 	refused              string // the value at which the program exits
+	database             string // the sink's URL
+	output               io.Writer
+
+	// Only a program that runs in the test's process has these:
+	opts        []kgo.Opt
+	dialer      *kafka.Dialer // for rckafkago, in place of opts
+	startOffset int64         // likewise
 }
 
 // childMain runs the program that PROGRAM names, or else main.
@@ -56,13 +65,17 @@ func childMain() {
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM)
 	defer stop()
-	if err := run(child{os.Getenv("BROKER"), os.Getenv("TOPIC"), os.Getenv("GROUP"), os.Getenv("REFUSED")}, ctx); err != nil {
+	c := child{
+		broker: os.Getenv("BROKER"), topic: os.Getenv("TOPIC"), group: os.Getenv("GROUP"),
+		refused: os.Getenv("REFUSED"), database: os.Getenv("DATABASE_URL"), output: os.Stdout,
+	}
+	if err := run(c, ctx); err != nil {
 		log.Fatal(err)
 	}
 }
 
 func (c child) options(more ...kgo.Opt) []kgo.Opt {
-	return append(more, kgo.SeedBrokers(c.broker), kgo.ConsumerGroup(c.group), kgo.ConsumeTopics(c.topic), kgo.HeartbeatInterval(heartbeatInterval))
+	return append(slices.Concat(more, c.opts), kgo.SeedBrokers(c.broker), kgo.ConsumerGroup(c.group), kgo.ConsumeTopics(c.topic), kgo.HeartbeatInterval(heartbeatInterval))
 }
 
 func (c child) check(value []byte) error {
@@ -76,7 +89,7 @@ func (c child) print(value []byte) error {
 	if err := c.check(value); err != nil {
 		return err
 	}
-	_, err := fmt.Printf("%s%s\n", resultPrefix, value)
+	_, err := fmt.Fprintf(c.output, "%s%s\n", resultPrefix, value)
 	return err
 }
 
@@ -108,7 +121,10 @@ func (c child) runRckgo(ctx context.Context) error {
 
 // runRckafkago ignores errors.
 func (c child) runRckafkago(ctx context.Context) error {
-	r := rckafkago.NewReader(kafka.ReaderConfig{Brokers: []string{c.broker}, Topic: c.topic, GroupID: c.group, HeartbeatInterval: heartbeatInterval})
+	r := rckafkago.NewReader(kafka.ReaderConfig{
+		Brokers: []string{c.broker}, Topic: c.topic, GroupID: c.group, HeartbeatInterval: heartbeatInterval,
+		Dialer: c.dialer, StartOffset: c.startOffset, WatchPartitionChanges: c.startOffset == kafka.LastOffset,
+	})
 	for ctx.Err() == nil {
 		m, err := r.FetchMessage(ctx)
 		if err != nil {
@@ -142,7 +158,7 @@ func (c child) runTransform(ctx context.Context) error {
 }
 
 func (c child) runSink(ctx context.Context) error {
-	db, err := pgxpool.ParseConfig(os.Getenv("DATABASE_URL"))
+	db, err := pgxpool.ParseConfig(c.database)
 	if err != nil {
 		return err
 	}
