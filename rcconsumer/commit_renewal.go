@@ -1,7 +1,6 @@
 package rcconsumer
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"time"
@@ -43,17 +42,19 @@ func (cm *committer) renew(ctx context.Context, grace time.Duration) {
 }
 
 // useCurrentCommits replaces the offsets of a renewal with those that the coordinator has. Those are newer if a commit
-// has succeeded after its timeout, or if the application has sent one through kgo's client. No other commit of that
-// client can come in between, because this runs inside kgo's commit.
+// has succeeded after its timeout, or if the application has sent one by itself. No other commit of kgo's client can
+// come in between, because this runs inside kgo's commit.
 func (cr *commitRequest) useCurrentCommits(ctx context.Context, req *kmsg.OffsetCommitRequest) error {
 	current, err := cr.fetchCommits(ctx, req)
-	if err != nil {
+	if err != nil && !kerr.IsRetriable(err) { // otherwise the coordinator has moved, and the next look finds the renewals due
 		return fmt.Errorf("reading the commits to renew them: %w", err)
 	}
 
+	manual := cr.committer.c.cfg.commitMode == commitManual
 	removeOffsets(req, func(t *kmsg.OffsetCommitRequestTopic, rp kmsg.OffsetCommitRequestTopicPartition) bool {
-		_, exists := current[partition.Key{Topic: t.Topic, Partition: rp.Partition}]
-		return !exists
+		k := partition.Key{Topic: t.Topic, Partition: rp.Partition}
+		commit, exists := current[k]
+		return !exists || (manual && cr.offsets[k].Partition.MayGetOutsideCommit(commit.Offset))
 	})
 	for _, t := range req.Topics {
 		for i := range t.Partitions {
@@ -67,40 +68,17 @@ func (cr *commitRequest) useCurrentCommits(ctx context.Context, req *kmsg.Offset
 	return nil
 }
 
-// fetchCommits omits the partitions that have no commit, or an error.
-func (cr *commitRequest) fetchCommits(ctx context.Context, commit *kmsg.OffsetCommitRequest) (map[partition.Key]kmsg.OffsetFetchResponseGroupTopicPartition, error) {
-	group := kmsg.NewOffsetFetchRequestGroup()
-	group.Group = commit.Group
+// fetchCommits reads those of the request's partitions.
+func (cr *commitRequest) fetchCommits(ctx context.Context, req *kmsg.OffsetCommitRequest) (storedCommits, error) {
+	var topics []kmsg.OffsetFetchRequestGroupTopic
 	names := make(map[topicid.ID]string)
-	for _, t := range commit.Topics {
+	for _, t := range req.Topics {
 		topic := kmsg.OffsetFetchRequestGroupTopic{Topic: t.Topic, TopicID: t.TopicID}
 		for _, rp := range t.Partitions {
 			topic.Partitions = append(topic.Partitions, rp.Partition)
 		}
-		group.Topics = append(group.Topics, topic)
+		topics = append(topics, topic)
 		names[t.TopicID] = t.Topic
 	}
-	req := kmsg.NewPtrOffsetFetchRequest()
-	req.Groups = append(req.Groups, group)
-
-	// If kgo routed this request, it would also send Metadata to any broker, and one that hangs would delay all commits.
-	c := cr.committer.c
-	resp, err := req.RequestWith(ctx, c.cl.Broker(int(c.monitor.Coordinator())))
-	if err != nil {
-		return nil, err
-	}
-	commits := make(map[partition.Key]kmsg.OffsetFetchResponseGroupTopicPartition)
-	for _, g := range resp.Groups {
-		if err := kerr.ErrorForCode(g.ErrorCode); err != nil {
-			return nil, err
-		}
-		for _, t := range g.Topics {
-			for _, rp := range t.Partitions {
-				if rp.ErrorCode == 0 && rp.Offset >= 0 {
-					commits[partition.Key{Topic: cmp.Or(t.Topic, names[t.TopicID]), Partition: rp.Partition}] = rp
-				}
-			}
-		}
-	}
-	return commits, nil
+	return cr.committer.c.group.fetchCommits(ctx, topics, names)
 }

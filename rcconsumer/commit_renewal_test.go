@@ -5,12 +5,14 @@ import (
 	"fmt"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kfake"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 	"github.com/twmb/franz-go/pkg/kversion"
@@ -184,6 +186,42 @@ func TestRenewalUndoesNoCommitThatTheConsumerHasNotSeen(t *testing.T) {
 		commits := logCommits(env)
 		env.Sleep(35 * time.Second)
 		require.Equal(t, []string{"plain 3 0 own"}, commits())
+	})
+}
+
+// As in Java programs, another client commits the records in its transaction. That can begin at any moment after the poll.
+func TestRenewalWaitsForATransactionOfAnotherClient(t *testing.T) {
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
+		env.Produce(rctest.Topic, 0, "a", "b", "c")
+		storeCommitWithEpoch(env, 1)
+		commits := logCommits(env)
+		var stable atomic.Bool
+		env.ControlKey(int16(kmsg.OffsetFetch), func(req kmsg.Request) (kmsg.Response, error, bool) {
+			stable.Store(req.(*kmsg.OffsetFetchRequest).RequireStable)
+			return nil, nil, false
+		})
+		c := env.Consumer(rctest.InGroup(kip848, rctest.ManualCommit)...)
+		records := rctest.Read(t, c, 2)
+		env.Sleep(time.Minute)
+		require.Empty(t, commits())
+		require.True(t, stable.Load(), "a pending offset must show")
+
+		require.NoError(t, c.CommitRecords(t.Context(), records[0]))
+		env.Sleep(40 * time.Second)
+		require.Len(t, commits(), 2, "this program commits through the consumer")
+	})
+}
+
+func TestMovedCoordinatorFailsNoRenewal(t *testing.T) {
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
+		storeCommitWithEpoch(env, 0)
+		var warnings rctest.WarningLog
+		env.JoinedConsumer(kip848, kgo.WithLogger(&warnings))
+		commits := logCommits(env)
+		env.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.OffsetFetch}, Err: kerr.NotCoordinator, Count: 1})
+		env.Sleep(45 * time.Second)
+		require.Len(t, commits(), 1)
+		require.Empty(t, warnings.Lines())
 	})
 }
 

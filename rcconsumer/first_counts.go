@@ -31,8 +31,12 @@ func (m *metadata) observeFirstCounts(ctx context.Context, resp *kmsg.MetadataRe
 		return
 	}
 
+	others := m.requestFromSeveral(ctx, resp.Brokers, slices.Sorted(maps.Keys(counts)))
+	if len(others) < min(countResponses, len(resp.Brokers)) {
+		return // they may all be from the stale broker; the next Metadata response tries again
+	}
 	confirmed := make(map[string]int32)
-	for _, other := range m.requestFromSeveral(ctx, resp.Brokers, slices.Sorted(maps.Keys(counts))) {
+	for _, other := range others {
 		for topic, n := range partitionCounts(other) {
 			confirmed[topic] = max(confirmed[topic], counts[topic], n)
 		}

@@ -7,9 +7,9 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
-	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"example.com/readcommitted/rcconsumer/internal/topicid"
 )
 
 // A start at the end is meant to skip the records from before a consumer or its group. A partition that is created
@@ -72,11 +72,13 @@ func (g *group) inheritFirstCounts(ctx context.Context, offsets map[string]map[i
 	}
 
 	var undecided []string // topics with a partition that would start at the end
+	names := make(map[topicid.ID]string)
 	for topic, ps := range offsets {
 		t := g.get(topic)
 		for id, o := range ps {
 			if o.EpochOffset().Offset < 0 && !t.isLate(id) {
 				undecided = append(undecided, topic)
+				names[t.id] = topic
 				break
 			}
 		}
@@ -86,21 +88,13 @@ func (g *group) inheritFirstCounts(ctx context.Context, offsets map[string]map[i
 	}
 
 	// The count may be only in the commits of other members' partitions.
-	req := kmsg.NewPtrOffsetFetchRequest()
-	req.Group = g.c.cfg.group
-	resp, err := req.RequestWith(ctx, g.c.cl)
-	if err == nil {
-		err = kerr.ErrorForCode(resp.ErrorCode)
-	}
+	commits, err := g.fetchCommits(ctx, nil, names)
 	if err != nil { // a guess could skip records; kgo rejoins
 		return fmt.Errorf("reading the group's other commits: %w", err)
 	}
-	for _, t := range resp.Topics {
-		if !slices.Contains(undecided, t.Topic) {
-			continue
-		}
-		for _, rp := range t.Partitions {
-			g.inheritFirstCount(t.Topic, rp.Metadata)
+	for k, commit := range commits {
+		if slices.Contains(undecided, k.Topic) {
+			g.inheritFirstCount(k.Topic, commit.Metadata)
 		}
 	}
 	return nil

@@ -13,6 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kfake"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
+	"github.com/twmb/franz-go/pkg/kversion"
 
 	"example.com/readcommitted/internal/testkit/kafkatest"
 	"example.com/readcommitted/rcconsumer"
@@ -87,6 +88,21 @@ func TestStaleBrokerCausesNoReadOfOldRecords(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestStaleBrokerAloneConfirmsNoCount(t *testing.T) {
+	kafkatest.Virtual(t, kafkatest.Config{Nodes: 2}, func(t *testing.T, cluster *kafkatest.Cluster) {
+		topic := cluster.Topic(t, kafkatest.TopicConfig{})
+		cluster.Produce(t, topic, 0, kafkatest.Values("old"))
+		stale := cluster.Fake().Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.Metadata}, Nodes: []int32{0}, Topic: topic, Err: kerr.UnknownTopicOrPartition, Count: -1})
+		endSilence := cluster.Silence(1)
+		c := consumerOf(t, cluster, kgo.SeedBrokers(cluster.Addrs()[0]), kgo.ConsumeTopics(topic), startAtEnd)
+		rctest.RequireEmptyPoll(t, c, 2*time.Second)
+		endSilence()
+		stale.Remove()
+		rctest.RequireEmptyPoll(t, c, 2*time.Minute)
+		require.EqualValues(t, 1, c.Lag()[0].Next)
+	})
 }
 
 func TestHangingBrokerDoesNotDelayAStartAtTheEnd(t *testing.T) {
@@ -289,8 +305,15 @@ func awaitAnyCommit(t *testing.T, cluster *kafkatest.Cluster, group, topic strin
 }
 
 func TestMemberReadsTheFirstCountOfOtherMembersPartitions(t *testing.T) {
+	t.Parallel()
+	for name, versions := range map[string]*kversion.Versions{"by ID": kversion.Stable(), "by name": kversion.V3_9_0(), "one group": kversion.V2_8_0()} {
+		t.Run(name, func(t *testing.T) { testFirstCountOfOtherMembers(t, versions) })
+	}
+}
+
+func testFirstCountOfOtherMembers(t *testing.T, versions *kversion.Versions) {
 	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
-		opts := []kgo.Opt{startAtEnd, kgo.Balancers(kgo.RangeBalancer()), kgo.AutoCommitMarks()}
+		opts := []kgo.Opt{startAtEnd, kgo.Balancers(kgo.RangeBalancer()), kgo.AutoCommitMarks(), kgo.MaxVersions(versions)}
 		env.JoinedConsumer(append(opts, kgo.InstanceID("a"))...)
 		env.AddPartitions(rctest.Topic, 2)
 		env.Produce(rctest.Topic, 1, "a")

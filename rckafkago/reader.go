@@ -14,7 +14,7 @@
 // Messages, commits and errors:
 //
 //   - Message.Time on a LogAppendTime topic is the append time.
-//   - The metadata of a commit is the member ID.
+//   - The metadata of a commit is the member ID, with LastOffset followed by ";partitions=N".
 //   - A commit of a message of a topic that has since been recreated fails with
 //     UnknownTopicID.
 //   - With OffsetOutOfRangeError set, the error is returned once, and the reader

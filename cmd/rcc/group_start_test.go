@@ -108,6 +108,8 @@ func TestGroupKeepsItsStart(t *testing.T) {
 			require.Empty(t, g.read("-e stable --from end"))
 			addPartition(t, g.cluster, g.name, 2, "a", "b")
 			require.Equal(t, []string{"a", "b"}, g.read("-e stable --from -1"))
+			addPartition(t, g.cluster, g.name, 3, "c")
+			require.Equal(t, []string{"c"}, g.read("-e stable --from @now"))
 		},
 		"partition without output": func(t *testing.T, g *newGroup) {
 			g.produce("old", "a", "b")

@@ -33,6 +33,8 @@ type groupState struct {
 	// sent it.
 	stored   GroupCommit
 	storedAt time.Time
+	// acknowledged is set once a commit of this assignment has passed a record.
+	acknowledged bool
 	// recordTopic caches Origins.topicName for the current log; empty if not yet needed.
 	recordTopic string
 	// recordTopics holds the values that recordTopic has had. In a session, no other assignment shares one.
@@ -74,6 +76,7 @@ func (g *groupState) store(commit GroupCommit) {
 func (g *groupState) committed(at kgo.EpochOffset, po *Commit) {
 	g.tracker.RecordCommit(at, po.moves)
 	g.annotation.committed = po.revision
+	g.acknowledged = g.acknowledged || !po.Optional
 }
 
 // leave records that a seek or reset moves the position away from next.

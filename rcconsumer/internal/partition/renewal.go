@@ -20,3 +20,11 @@ func (p *State) renewalLocked() (Commit, bool) {
 	po.Renewal = new(g.stored.metadata)
 	return po, true
 }
+
+// MayGetOutsideCommit reports whether the application has records beyond the group's commit, and has never committed one
+// through the consumer. It may commit them at any moment in a transaction of another client, which a renewal could undo.
+func (p *State) MayGetOutsideCommit(committed int64) bool {
+	p.lockPassive()
+	defer p.unlock()
+	return !p.group.acknowledged && p.group.tracker.Uncommitted() && p.group.tracker.Returned().Offset > committed
+}

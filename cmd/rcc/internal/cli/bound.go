@@ -32,6 +32,8 @@ type Bound struct {
 	N    int64
 	When time.Time
 	Text string
+	// Relative is set if When counts from the clock, so that each run has another.
+	Relative bool
 
 	reading string // how a time that could mean several things was read
 }

@@ -29,6 +29,7 @@ func parseTime(text string, now time.Time) (Bound, error) {
 	b := Bound{Kind: AtTime, Text: text, When: now}
 	var ok bool
 	if strings.EqualFold(s, "now") {
+		b.Relative = true
 		return b, nil
 	}
 	if b.When, b.reading, ok = parseDate(s); ok {
@@ -45,6 +46,7 @@ func parseTime(text string, now time.Time) (Bound, error) {
 		return Bound{}, &HintError{Err: errors.New("a relative time needs a sign"), Hint: "use @-" + s + " for the past, or @+" + s + " for the future"}
 	}
 	b.When = now.Add(d)
+	b.Relative = true
 	return b, nil
 }
 

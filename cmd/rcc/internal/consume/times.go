@@ -30,7 +30,7 @@ type timeBounds struct {
 
 // resolveTimes follows the offsets of the bounds. listedUntil is the result of ListOffsets for --until, or -1.
 func (rng *offsetRange) resolveTimes(spec readSpec, listedUntil int64) {
-	startsByTime := spec.from.Kind == cli.AtTime && !rng.hasCommit
+	startsByTime := spec.from.Kind == cli.AtTime && !rng.hasCommit && !rng.late
 	rng.fromMillis = spec.from.Millis()
 	if startsByTime && rng.from < rng.highWatermark {
 		rng.skipEnd = rng.highWatermark
