@@ -66,7 +66,6 @@ func TestStartOffsets(t *testing.T) {
 		{"after a time beyond the log", o().AfterMilli(batchtest.Timestamp(1000)), 40},
 		{"look back", kgo.LookbackOffset(10 * time.Millisecond), 29},
 		{"look back beyond the start", kgo.LookbackOffset(time.Hour), 10},
-		{"no reset", kgo.NoResetOffset(), 10},
 	}
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {

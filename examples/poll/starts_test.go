@@ -65,8 +65,12 @@ func eachDeployment(t *testing.T, test func(*testing.T, *deployment), except ...
 }
 
 func (d *deployment) prepare(t *testing.T, c *kafkatest.Cluster) {
-	d.t, d.c, d.output = t, c, d
-	d.broker, d.topic, d.group = c.Addrs()[0], c.Topic(t, kafkatest.TopicConfig{}), c.Topic(t, kafkatest.TopicConfig{})
+	d.t = t
+	d.c = c
+	d.output = d
+	d.broker = c.Addrs()[0]
+	d.topic = c.Topic(t, kafkatest.TopicConfig{})
+	d.group = c.Topic(t, kafkatest.TopicConfig{})
 	d.dialer = &kafka.Dialer{DialFunc: c.Dial}
 	d.opts = append(c.Options(), kgo.MetadataMinAge(100*time.Millisecond), kgo.MetadataMaxAge(time.Second))
 	if d.kip848 {

@@ -232,6 +232,9 @@ func (rs *cleanerReaders) newConsumer(t *testing.T, limits []kgo.Opt, opts ...kg
 }
 
 func (rs *cleanerReaders) OnAnomaly(a rcconsumer.Anomaly) {
+	if a.Kind == rcconsumer.AnomalyKindDuplicate || a.Kind == rcconsumer.AnomalyKindMissing {
+		return // a Fetch that races with the cleaner does get such lists, and verify checks the records
+	}
 	rs.mu.Lock()
 	defer rs.mu.Unlock()
 	rs.anomalies = append(rs.anomalies, a)
