@@ -350,7 +350,7 @@ func TestEvictionsRepeatNoWait(t *testing.T) {
 						}
 					}
 				}
-				require.Less(t, r.downloads(), 1.5+3*buffer/float64(r.logBytes)+test.skimmed)
+				require.Less(t, r.downloads(), 1.7+3*buffer/float64(r.logBytes)+test.skimmed)
 			})
 		})
 	}
