@@ -5,6 +5,7 @@ package rcpostgres
 import (
 	"errors"
 	"fmt"
+	"io"
 	"regexp"
 	"slices"
 	"strings"
@@ -147,4 +148,43 @@ func TestRealBatchThatSucceedsInPartsIsLogged(t *testing.T) {
 		require.Equal(t, allTen, r.rows())
 		require.Equal(t, 1, strings.Count(r.log(), "a key occurs twice"))
 	})
+}
+
+func TestRealMissingPartitionRejectsNoRecord(t *testing.T) {
+	eachDriver(t, func(t *testing.T, b *bank, driver string) {
+		b.payTen()
+		b.db.Exec("CREATE TABLE months (k int) PARTITION BY LIST (k)")
+		r := b.runNewGroup(t, service{settings: []string{driver, allPermanent}, apply: func(exec execFunc, records []*kgo.Record) error {
+			wild := func(r *kgo.Record) bool { return r.Offset == 6 }
+			if err := exec("INSERT INTO months VALUES ($1::bool::int)", slices.ContainsFunc(records, wild)); err != nil {
+				return err
+			}
+			return insertOffsets(exec, records)
+		}})
+		r.awaitLog("no partition of relation")
+		require.Empty(t, r.rows())
+
+		b.db.Exec("CREATE TABLE usual PARTITION OF months FOR VALUES IN (0)")
+		r.awaitLog("SET next_offset = 7")
+		require.Equal(t, firstSix, r.rows())
+		b.db.Exec(regexp.MustCompile(`create that partition.* offset=6 .*statement="(.*)"`).FindStringSubmatch(r.log())[1])
+		require.NoError(t, r.result())
+		require.Equal(t, firstSix+" 7 8 9", r.rows())
+	})
+}
+
+func TestRealCauseQuotesBytesThatAreNoText(t *testing.T) {
+	eachDriver(t, func(t *testing.T, b *bank, driver string) {
+		b.payTen()
+		r := b.runNewGroup(t, service{settings: []string{driver, allPermanent}, apply: atSix(func(execFunc) error {
+			return errors.New("no amount: caf\xe9\x00 € \ufffd")
+		})})
+		require.NoError(t, r.result())
+		require.Equal(t, "6 no amount: caf\\xe9\\x00 € \ufffd", b.db.Exec("TABLE rejects"))
+	})
+}
+
+func TestStorableCauseUnwraps(t *testing.T) {
+	require.ErrorIs(t, storable(fmt.Errorf("\x00: %w", io.EOF)), io.EOF)
+	require.Same(t, io.EOF, storable(io.EOF))
 }

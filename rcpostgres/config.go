@@ -23,9 +23,8 @@ type Config[Tx any] struct {
 	//
 	// After an error or a panic, the sink rolls back, narrows the failure to one record, and stores all earlier ones. It retries
 	// that record without end, unless the error is [rcworker.Permanent], or [rcworker.BadRecords] that names it. A timeout,
-	// a deadlock, a statement that does not fit the schema and an outage of the database are retried in any case. After
-	// another error of the server or the driver, apart from a violated constraint, the record must also fail on a new connection.
-	// A *sql.DB at its MaxOpenConns opens none, so the record is then retried on old ones.
+	// a deadlock, a statement that does not fit the schema and an outage of the database are retried in any case. So is
+	// a batch that may have used the column types of an earlier schema, even if Apply has succeeded.
 	Apply func(ctx context.Context, tx Tx, records []*kgo.Record) error
 	// Reject stores a record that can never succeed, in the transaction that passes it. Its errors are retried.
 	// Without Reject, Run stops at such a record.

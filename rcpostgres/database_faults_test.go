@@ -4,6 +4,7 @@ package rcpostgres
 
 import (
 	"context"
+	"database/sql"
 	"fmt"
 	"net"
 	"strings"
@@ -12,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/jackc/pgx/v5"
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kgo"
 
@@ -286,4 +288,32 @@ func TestRealConnectionsGoSilentAtAFailover(t *testing.T) {
 		b.awaitRows()
 		t.Logf("the failover has taken %v", time.Since(began))
 	})
+}
+
+// After a failover, each connection that the pool replaces waits for the silent host again.
+func TestSlowLoginSparesWorkingConnections(t *testing.T) {
+	t.Parallel()
+	server := servicetest.StartPostgres(t)
+	server.Exec(Schema + paymentTables)
+	config := poolConfig(t, servicetest.URL(server))
+	var duringLogin atomic.Pointer[func()]
+	config.BeforeConnect = func(ctx context.Context, _ *pgx.ConnConfig) error {
+		if f := duringLogin.Load(); f != nil {
+			(*f)()
+			<-ctx.Done()
+		}
+		return ctx.Err()
+	}
+	d := newWriterWith(t, server, config, service{}).db.(*pgxDatabase)
+	working, err := d.pool.Acquire(t.Context())
+	require.NoError(t, err)
+	ctx, timeOut := context.WithCancel(t.Context())
+	defer timeOut()
+	duringLogin.Store(new(func() {
+		working.Release()
+		timeOut()
+	}))
+	_, err = d.begin(ctx, sql.LevelDefault, "")
+	require.ErrorIs(t, err, context.Canceled)
+	require.EqualValues(t, 1, d.pool.Stat().IdleConns())
 }

@@ -150,7 +150,7 @@ func (w *batchWrite) checkFailedCall(ctx context.Context) error {
 		WHERE (group_id, topic, partition, next_offset) = ($1, $2, $3, $4) AND xmin::text::bigint = $5`
 	c := w.a.failedCall
 	var committed bool
-	err := w.transact(ctx, w.db.begin, sql.LevelReadCommitted, w.statements.setup, func(ctx context.Context, tx transaction) error {
+	err := w.transact(ctx, sql.LevelReadCommitted, w.statements.setup, func(ctx context.Context, tx transaction) error {
 		return tx.queryRow(ctx, query, w.group, c.Topic, c.ID, c.next, c.xmin()).Scan(&committed)
 	})
 	if committed {

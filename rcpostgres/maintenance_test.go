@@ -40,7 +40,7 @@ func TestRealConflictingOptionIsNoRejectedLogin(t *testing.T) {
 	defer cancel()
 	for _, opt := range []kgo.Opt{kgo.BlockRebalanceOnPoll(), kgo.WithContext(ctx)} {
 		b.db.Exec("DELETE FROM kafka_offsets") // only a new group connects before its first worker
-		sink, err := service{apply: divideBy}.newSink(poolConfig(t, b.url), b.topic, append(b.kafka.Options(), opt)...)
+		sink, err := service{apply: insertOffsets}.newSink(poolConfig(t, b.url), b.topic, append(b.kafka.Options(), opt)...)
 		require.NoError(t, err)
 		require.ErrorContains(t, sink.Run(ctx), "conflicting options")
 	}

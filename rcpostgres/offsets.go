@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 )
@@ -65,13 +66,14 @@ func (s *Sink) lockRow(ctx context.Context, tx transaction, p partition) (row, e
 	return r, err
 }
 
-// storeRow follows lockRow, and precedes the application's statements.
-func (s *Sink) storeRow(ctx context.Context, tx transaction, r row, restoreLockWait bool) (txID int64, err error) {
+// storeRow follows lockRow, and precedes the application's statements. To spare a round trip, it also reports whether the
+// session has a statement from before typesReadAt.
+func (s *Sink) storeRow(ctx context.Context, tx transaction, r row, restoreLockWait bool, typesReadAt time.Time) (txID int64, oldSession bool, err error) {
 	const store = insertRow + `($1, $2, $3, $4, $5, $6)` + onConflict +
 		`next_offset = excluded.next_offset, leader_epoch = excluded.leader_epoch, topic_id = excluded.topic_id
-		RETURNING txid_current(), CASE WHEN $7 THEN ` + restoreLockTimeout + ` ELSE '' END`
-	err = tx.queryRow(ctx, store, s.group, r.Topic, r.ID, r.Next, r.Epoch, r.TopicID, restoreLockWait).Scan(&txID, new(string))
-	return txID, err
+		RETURNING txid_current(), EXISTS (SELECT FROM pg_prepared_statements WHERE prepare_time < $8), CASE WHEN $7 THEN ` + restoreLockTimeout + ` ELSE '' END`
+	err = tx.queryRow(ctx, store, s.group, r.Topic, r.ID, r.Next, r.Epoch, r.TopicID, restoreLockWait, typesReadAt).Scan(&txID, &oldSession, new(string))
+	return txID, oldSession, err
 }
 
 // advance moves a row over offsets that have no records, if it is still between From and Next. A missing row counts as 0.

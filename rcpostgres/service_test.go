@@ -47,6 +47,7 @@ const (
 	noReject         = "REJECT=none"
 	allPermanent     = "ERRORS=permanent" // Apply wraps every error, also that of an outage
 	simpleProtocol   = "PROTOCOL=simple"
+	cacheDescribe    = "PROTOCOL=cache_describe"
 	withWrappedSQL   = "DRIVER=wrapped" // as for tracing, which hides pgx from the sink
 	freezesInCopy    = "FREEZE=copy"
 )
@@ -187,6 +188,9 @@ func (s service) newSink(db *pgxpool.Config, topic string, more ...kgo.Opt) (*Si
 	}
 	if s.has(simpleProtocol) {
 		db.ConnConfig.DefaultQueryExecMode = pgx.QueryExecModeSimpleProtocol
+	}
+	if s.has(cacheDescribe) {
+		db.ConnConfig.DefaultQueryExecMode = pgx.QueryExecModeCacheDescribe
 	}
 	if s.has(withWrappedSQL) {
 		return NewSQL(sql.OpenDB(wrappedConnector{stdlib.GetConnector(*db.ConnConfig)}), configOf[*sql.Tx](s), append(opts, more...)...)

@@ -61,7 +61,7 @@ func isOutage(err error) bool {
 // isSchemaMismatch reports whether a statement does not fit the schema, so that its records need a migration or a new
 // release of the application. It omits the codes that a value can cause, such as 42601 for a malformed tsquery.
 func isSchemaMismatch(err error) bool {
-	if hasSQLState(err,
+	if isMissingPartition(err) || hasSQLState(err,
 		"0A000",                         // a prepared statement's result has changed its type
 		"3F", "42P01", "42703", "42883", // a missing schema, table, column or function
 	) {
@@ -80,6 +80,13 @@ func isSchemaMismatch(err error) bool {
 		"42P17", // a rule or a policy is recursive
 		"55000", // a view is not updatable, a key is deferrable, or a published table has no replica identity
 	)
+}
+
+// isMissingPartition reports whether a partitioned table has no partition for a row. A trigger's check_violation
+// has the same code, and no constraint's name either.
+func isMissingPartition(err error) bool {
+	const checkViolation = "23514"
+	return sqlState(err) == checkViolation && routineOf(err) == "ExecFindPartition"
 }
 
 // isAboutValue recognizes a bad record behind a code that usually means the schema. A trigger may raise 55000 for a closed

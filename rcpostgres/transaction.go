@@ -61,10 +61,10 @@ var (
 )
 
 // transact commits if fn succeeds. Its error also wraps errTimeout or errConnectionLost, if that is the cause.
-func (s *Sink) transact(ctx context.Context, begin beginFunc, level sql.IsolationLevel, setup string, fn func(context.Context, transaction) error) error {
+func (s *Sink) transact(ctx context.Context, level sql.IsolationLevel, setup string, fn func(context.Context, transaction) error) error {
 	ctx, cancel := context.WithTimeout(ctx, s.timeout)
 	defer cancel()
-	tx, err := begin(ctx, level, setup)
+	tx, err := s.db.begin(ctx, level, setup)
 	if err != nil {
 		return err
 	}
@@ -72,10 +72,18 @@ func (s *Sink) transact(ctx context.Context, begin beginFunc, level sql.Isolatio
 	// An error's type cannot show a lost connection: a record that is cut short causes an unexpected EOF too.
 	var endErr error
 	err = recovering(func() error { return fn(ctx, tx) })
-	if err == nil {
+	switch {
+	case err == nil:
 		endErr = tx.commit(ctx)
 		err = endErr
-	} else {
+	case hasOldTypes(err):
+		// With its context ended, pgx closes the connection instead of sending a ROLLBACK. PgBouncer then closes the
+		// session too, with its statements and the plans of its functions. So does a pgx pool below a *sql.DB.
+		cancel()
+		_ = tx.rollback(ctx) // it fails for that reason
+		tx.release(true)
+		return err
+	default:
 		endErr = tx.rollback(ctx)
 	}
 	// Apply can make the commit or the rollback fail on a working connection. If that counted as lost, its record
@@ -111,7 +119,7 @@ func recovering(fn func() error) (err error) {
 // maintain runs a transaction without the application's statements, and records its result for Health. At a stricter
 // isolation level, its reads would make the writes of all partitions conflict.
 func (s *Sink) maintain(ctx context.Context, fn func(context.Context, transaction) error) error {
-	err := s.transact(ctx, s.db.begin, sql.LevelReadCommitted, s.statements.setup, fn)
+	err := s.transact(ctx, sql.LevelReadCommitted, s.statements.setup, fn)
 	if ctx.Err() == nil && !isMissingGrant(err) && s.status.recordDatabase(err) {
 		s.warn("cannot check the stored offsets; waiting for the database", "err", err)
 	}
@@ -139,7 +147,7 @@ func (s *Sink) findFrozen(ctx context.Context, tx transaction) (pids []int32, er
 // endFrozen checks the tag again, because a pooler may have given the session to another client.
 func (s *Sink) endFrozen(ctx context.Context, pid int32) {
 	var ended int
-	err := s.transact(ctx, s.db.begin, sql.LevelReadCommitted, s.statements.setup, func(ctx context.Context, tx transaction) error {
+	err := s.transact(ctx, sql.LevelReadCommitted, s.statements.setup, func(ctx context.Context, tx transaction) error {
 		return tx.queryRow(ctx, "SELECT count(pg_terminate_backend(pid)) "+frozenSessions+" AND pid = $2", s.tag(), pid).Scan(&ended)
 	})
 	if err != nil && ctx.Err() == nil {
@@ -149,12 +157,17 @@ func (s *Sink) endFrozen(ctx context.Context, pid int32) {
 	}
 }
 
-// queryList runs a statement that returns the result of json_agg. Every driver can scan that.
-func queryList[T any](ctx context.Context, tx transaction, statement, arg string) (list []T, err error) {
+// queryList runs a statement that returns the result of json_agg.
+func queryList[T any](ctx context.Context, tx transaction, statement, arg string) ([]T, error) {
+	return scanJSON[[]T](tx.queryRow(ctx, statement, arg))
+}
+
+// scanJSON returns the zero value for NULL. Every driver can scan JSON as bytes.
+func scanJSON[T any](r pgx.Row) (value T, err error) {
 	var text []byte
-	if err := tx.queryRow(ctx, statement, arg).Scan(&text); err != nil || text == nil {
-		return nil, err
+	if err := r.Scan(&text); err != nil || text == nil {
+		return value, err
 	}
-	err = json.Unmarshal(text, &list)
-	return list, err
+	err = json.Unmarshal(text, &value)
+	return value, err
 }

@@ -79,7 +79,7 @@ type batchWrite struct {
 	row  row           // as of its latest lock
 	// waitsBriefly is set if the latest call of Apply had briefLockWait for each lock.
 	waitsBriefly bool
-	trials       trials // of the next record
+	types        typeCheck
 }
 
 // applyNext runs one transaction with Apply. It returns nil if the next may follow at once.
@@ -101,6 +101,8 @@ func (w *batchWrite) applyNext(ctx context.Context) error {
 	named, cause := firstNamed(err, given)
 	permanent := named >= 0 || rcworker.IsPermanent(err)
 	switch {
+	case hasOldTypes(err):
+		return w.renewAndRetry(ctx, err)
 	case isMissingGrant(cause), errors.Is(err, ErrTransactionEnded):
 		// Both stop Run. The cases below could reject a good record, or advise its skip.
 		return w.retry(cause)
@@ -136,17 +138,14 @@ func (w *batchWrite) applyNext(ctx context.Context) error {
 		return nil
 	}
 	w.a.batchErr = nil
+	if isSchemaMismatch(err) || isSchemaMismatch(cause) {
+		return w.awaitSchema(ctx, err, cause)
+	}
+	if ok, next := w.mayBlame(ctx, cause); !ok {
+		return next
+	}
 	switch {
-	case isSchemaMismatch(err), isSchemaMismatch(cause):
-		// The record is good, and every later one may fail alike. Rejects or skips would give them all up.
-		if w.needsTrialAtMismatch(cause) {
-			return nil
-		}
-		return w.retry(err)
-	case mayBeStale(cause) && !w.trials.confirmFailure(cause):
-		return nil
 	case permanent && w.rejects:
-		w.trials = trials{} // a trial may have ended in an error that needs none
 		return w.rejectNext(ctx, cause)
 	case permanent:
 		// Without Reject, passing the record would leave no trace of it. An operator must decide.
@@ -157,9 +156,22 @@ func (w *batchWrite) applyNext(ctx context.Context) error {
 	}
 }
 
-// needsTrialAtMismatch is for a statement that may fit the schema again, but not its connection's memory of it.
-func (w *batchWrite) needsTrialAtMismatch(err error) bool {
-	return (w.trials.begun > 0 || w.status.isDue(&w.status.mismatchTrialAt, mismatchTrialInterval)) && !w.trials.confirmFailure(err)
+// mismatchCheckInterval spaces the readings of the catalog at schema mismatches, which hundreds of partitions can retry at once.
+const mismatchCheckInterval = time.Second
+
+// awaitSchema follows a single record's schema mismatch. The record is good, and every later one may fail alike. Rejects or
+// skips would give them all up.
+func (w *batchWrite) awaitSchema(ctx context.Context, err, cause error) error {
+	// The statement may fit the schema again, but not its connection's memory of it.
+	if w.status.isDue(&w.status.mismatchCheckAt, mismatchCheckInterval) {
+		if ok, next := w.mayBlame(ctx, cause); !ok {
+			return next
+		}
+	}
+	if isMissingPartition(cause) { // a wild key, such as the year 1970, would wait forever
+		w.adviseSkip(recordHasNoPartition, cause)
+	}
+	return w.retry(err)
 }
 
 // reportSplit logs a batch's failure once all its suspects are stored. The worker never sees that error, so an Apply
@@ -178,7 +190,7 @@ func (w *batchWrite) reportSplit() {
 func (w *batchWrite) rejectNext(ctx context.Context, cause error) error {
 	r, refused := w.rest[0], false
 	err := w.pass(ctx, 1, func(ctx context.Context, tx transaction) error {
-		if err := tx.reject(ctx, copiesOf(w.rest[:1])[0], cause); err != nil {
+		if err := tx.reject(ctx, copiesOf(w.rest[:1])[0], storable(cause)); err != nil {
 			refused = true
 			return err
 		}
@@ -196,19 +208,23 @@ func (w *batchWrite) rejectNext(ctx context.Context, cause error) error {
 		w.a.sizer.failedAt(0) // bad records often come in a row, and each would need its own search
 		return nil
 	}
+	failure := fmt.Errorf("rejecting the record: %w", err)
 	switch {
-	case refused && isSchemaMismatch(err) && w.needsTrialAtMismatch(err):
-		return w.rejectNext(ctx, cause)
-	case !refused, isOutage(err), isSchemaMismatch(err), isMissingGrant(err), errors.Is(err, ErrTransactionEnded):
+	case hasOldTypes(err):
+		return w.renewAndRetry(ctx, err)
+	case refused && isSchemaMismatch(err):
+		return w.awaitSchema(ctx, failure, err)
+	case !refused, isOutage(err), isMissingGrant(err), errors.Is(err, ErrTransactionEnded):
 		// The record has not caused this failure, so a skip would lose it for nothing.
 	case isOverload(err):
 		w.adviseAtOverload(ctx, err)
-	case mayBeStale(err) && !w.trials.confirmFailure(err):
-		return w.rejectNext(ctx, cause)
 	default:
+		if ok, next := w.mayBlame(ctx, err); !ok {
+			return next
+		}
 		w.adviseSkip(recordFails, err)
 	}
-	return w.retry(fmt.Errorf("rejecting the record: %w", err))
+	return w.retry(failure)
 }
 
 var errRowAtFailedCall = errors.New("the row is where a failed transaction would have left it")
@@ -221,9 +237,12 @@ func (w *batchWrite) pass(ctx context.Context, n int, store func(context.Context
 		// needs a rewind.
 		return context.Cause(w.valid)
 	}
+	if err := w.loadCatalog(ctx); err != nil {
+		return err
+	}
 	began := time.Now()
 	var c *call // nil unless store is called
-	err := w.transact(ctx, w.trials.beginFunc(w.db), w.isolation, w.statements.writeSetup, func(ctx context.Context, tx transaction) (err error) {
+	err := w.transact(ctx, w.isolation, w.statements.writeSetup, func(ctx context.Context, tx transaction) (err error) {
 		if w.row, err = w.lockRow(ctx, tx, w.a.partition); err != nil {
 			return fmt.Errorf("locking the row in kafka_offsets: %w", err)
 		}
@@ -247,12 +266,21 @@ func (w *batchWrite) pass(ctx context.Context, n int, store func(context.Context
 		last := w.rest[n-1]
 		w.waitsBriefly = !w.mayWaitForLocks()
 		// The offset goes first, so that not even a commit inside Apply can store results without it.
-		txID, err := w.storeRow(ctx, tx, row{w.a.partition, last.Offset + 1, last.LeaderEpoch, w.a.topicID}, !w.waitsBriefly)
+		txID, oldSession, err := w.storeRow(ctx, tx, row{w.a.partition, last.Offset + 1, last.LeaderEpoch, w.a.topicID}, !w.waitsBriefly, w.types.catalog.readAt)
 		if err != nil {
 			return err
 		}
+		if oldSession {
+			return w.types.leaveOldSession(ctx, tx)
+		}
+		if err := tx.prepareHookStatements(ctx); err != nil {
+			return fmt.Errorf("preparing a statement of the pool's hook: %w", err)
+		}
 		c = &call{partition: w.a.partition, first: w.rest[0].Offset, next: last.Offset + 1, txID: txID}
-		return c.run(ctx, tx, store)
+		if err := c.run(ctx, tx, store); err != nil || c.state != txOpen {
+			return err
+		}
+		return w.types.beforeCommit(ctx, tx)
 	})
 	if errors.Is(err, errRowAtFailedCall) {
 		if err := w.checkFailedCall(ctx); err != nil {
@@ -275,7 +303,7 @@ func (w *batchWrite) pass(ctx context.Context, n int, store func(context.Context
 	w.a.sizer.passed(n, time.Since(began) < w.timeout/4)
 	w.a.adviceAt = time.Time{}
 	w.a.overloadedAlone = false
-	w.trials = trials{}
+	w.types = typeCheck{}
 	w.rest = w.rest[n:]
 	return nil
 }
@@ -315,7 +343,9 @@ func (w *batchWrite) retry(err error) error {
 
 // Messages of adviseSkip.
 const (
-	recordFails     = "one record fails, and all earlier ones are stored; fix the cause, or give up only this record with the statement"
+	recordFails          = "one record fails, and all earlier ones are stored; fix the cause, or give up only this record with the statement"
+	recordHasNoPartition = "a table has no partition for one record, and all earlier ones are stored; " +
+		"create that partition, or if the record's key is wrong, give up only this record with the statement"
 	recordOverloads = "one record keeps timing out or breaking its transaction, and all earlier ones are stored; " +
 		"rule out locks, migrations and an overloaded database first, then raise Timeout, or give up only this record with the statement"
 )

@@ -1,0 +1,208 @@
+package rcpostgres
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+)
+
+// This file keeps Apply and Reject from writing with the column types of an earlier schema.
+//
+// A prepared statement keeps its parameter types, in the driver and in the server's session. After a change from int to
+// numeric, it stores 19.99 as 19 without an error. Preparing it again in each transaction would be slow, and a
+// driver cannot be made to do so. So the sink remembers one reading of the catalog, and keeps these rules:
+//
+//   - No connection is older than that reading. Whoever replaces it first retires the pool's connections.
+//   - No session has an older statement, which storeRow checks. PgBouncer keeps a session's statements for
+//     later clients, and the application may have used a connection while the others were retired.
+//   - A transaction commits only if each table that it has locked still matches. Those locks keep it so until the COMMIT.
+//   - A record is given up only if the whole catalog still matches. A failed transaction has no locks to go by.
+
+// oldTypesError ends a transaction because of these rules. It says nothing about the records.
+type oldTypesError struct {
+	reason string
+	next   *catalog // nil if it must be read
+}
+
+// Reasons of an oldTypesError.
+const (
+	schemaChanged = "the schema has changed"
+	oldStatements = "the session has statements from before the sink last read the schema"
+	notChecked    = "the types could not be checked before the COMMIT; if this repeats, close all rows in Apply and Reject"
+)
+
+func (e *oldTypesError) Error() string {
+	return "the connection may have old column types: " + e.reason
+}
+
+func hasOldTypes(err error) bool {
+	_, ok := errors.AsType[*oldTypesError](err)
+	return ok
+}
+
+// knownCatalog is the reading that a sink's connections agree with. It is safe for concurrent use.
+type knownCatalog struct {
+	mu      sync.Mutex
+	current *catalog // nil before the first write
+}
+
+func (k *knownCatalog) load() *catalog {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return k.current
+}
+
+// replace does nothing if another partition has replaced old already. Its reading may be the later one.
+func (k *knownCatalog) replace(ctx context.Context, db database, old, next *catalog) (replaced bool, _ error) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if k.current != old {
+		return false, nil
+	}
+	if err := db.retireConnections(ctx); err != nil {
+		return false, err
+	}
+	k.current = next
+	return true, nil
+}
+
+// typeCheck is the state of the rules for the next records of one write.
+type typeCheck struct {
+	// catalog is the latest transaction's. It was loaded before that took its connection.
+	catalog *catalog
+	// firstRenewal is when a transaction first ended with an oldTypesError.
+	firstRenewal time.Time
+	// oldSessions has the PIDs of the sessions that had old statements.
+	oldSessions []int32
+	// rereads counts the failures after which the catalog had changed.
+	rereads int
+	// waived is set once the check before the COMMIT could not run. The retry follows a renewal at once, so
+	// its statements are new.
+	waived bool
+}
+
+// loadCatalog precedes each of a write's transactions.
+func (w *batchWrite) loadCatalog(ctx context.Context) error {
+	if w.types.catalog = w.known.load(); w.types.catalog != nil {
+		return nil
+	}
+	if err := w.renew(ctx, &oldTypesError{reason: oldStatements}); err != nil {
+		return err
+	}
+	w.types.catalog = w.known.load()
+	return nil
+}
+
+func (s *Sink) readCatalog(ctx context.Context) (c *catalog, err error) {
+	err = s.transact(ctx, sql.LevelReadCommitted, s.statements.setup, func(ctx context.Context, tx transaction) (err error) {
+		c, err = queryCatalog(ctx, tx)
+		return err
+	})
+	if err != nil {
+		return nil, fmt.Errorf("reading the column types: %w", err)
+	}
+	return c, nil
+}
+
+// renew replaces the catalog of the latest transaction, and with it the connections.
+func (w *batchWrite) renew(ctx context.Context, old *oldTypesError) (err error) {
+	next := old.next
+	if next == nil {
+		if next, err = w.readCatalog(ctx); err != nil {
+			return err
+		}
+	}
+	ctx, cancel := context.WithTimeout(ctx, w.timeout)
+	defer cancel()
+	replaced, err := w.known.replace(ctx, w.db, w.types.catalog, next)
+	// Old statements are usual at a start.
+	if replaced && old.reason != oldStatements && w.status.isDue(&w.status.renewalLoggedAt, 10*time.Second) {
+		w.warn("opening new database connections", "reason", old.reason)
+	}
+	return err
+}
+
+// renewAndRetry follows an oldTypesError. It returns nil if the next transaction may follow at once.
+func (w *batchWrite) renewAndRetry(ctx context.Context, err error) error {
+	old, _ := errors.AsType[*oldTypesError](err)
+	if err := w.renew(ctx, old); err != nil {
+		return w.retry(err)
+	}
+	if w.types.firstRenewal.IsZero() {
+		w.types.firstRenewal = time.Now()
+	}
+	if time.Since(w.types.firstRenewal) > w.timeout { // the worker must get to report it, and to turn to other partitions
+		return w.retry(err)
+	}
+	return nil
+}
+
+// maxRereads lets a bad record be given up while other tables change all the time.
+const maxRereads = 3
+
+// mayBlame is called before a failure counts as that of a single record. If ok is false, err is nil for a retry at once.
+func (w *batchWrite) mayBlame(ctx context.Context, cause error) (ok bool, err error) {
+	if !isOfDatabase(cause) || w.types.rereads == maxRereads {
+		return true, nil
+	}
+	now, err := w.readCatalog(ctx)
+	switch {
+	case err != nil:
+		return false, w.retry(fmt.Errorf("the record has failed (%s), and waits for a check: %w", cause.Error(), err))
+	case now.hasTypesOf(w.types.catalog):
+		return true, nil
+	}
+	w.types.rereads++
+	return false, w.renewAndRetry(ctx, &oldTypesError{reason: schemaChanged, next: now})
+}
+
+// isOfDatabase reports whether the server or the driver has raised err. Old types can cause almost any of their errors: a
+// price of 0.99 that becomes 0 violates a constraint. The records that Apply itself refuses need no reading of the catalog.
+func isOfDatabase(err error) bool {
+	// Most errors of the drivers have no type, and %v hides that of the server's. TestColumnTypes/error_texts pins these.
+	texts := []string{"SQLSTATE ", "pq: ", "sql: ", "failed to encode", "unable to encode", "can't scan", "cannot scan", "field descriptions", "preprocessing batch"}
+	return sqlState(err) != "" || slices.ContainsFunc(texts, func(text string) bool { return strings.Contains(err.Error(), text) })
+}
+
+// leaveOldSession returns the error for a session with old statements. transact then closes the connection inside its
+// transaction, at which PgBouncer ends the session.
+func (t *typeCheck) leaveOldSession(ctx context.Context, tx transaction) error {
+	var pid int32
+	var now time.Time
+	if err := tx.queryRow(ctx, "SELECT pg_backend_pid(), clock_timestamp()").Scan(&pid, &now); err != nil {
+		return err
+	}
+	if slices.Contains(t.oldSessions, pid) {
+		// Another pooler may only roll back, and lend the session again. This is not the first choice, because it logs a FATAL.
+		_ = tx.queryRow(ctx, "SELECT pg_terminate_backend(pg_backend_pid())").Scan(new(bool)) // it fails by ending the session
+	}
+	t.oldSessions = append(t.oldSessions, pid)
+	// Other connections may have learned their types from this session, so they are retired too.
+	return &oldTypesError{reason: oldStatements, next: t.catalog.notAfter(now)}
+}
+
+// beforeCommit follows a call of Apply or Reject that has succeeded.
+func (t *typeCheck) beforeCommit(ctx context.Context, tx transaction) error {
+	if t.waived {
+		return nil
+	}
+	locked, err := queryLocked(ctx, tx, t.catalog)
+	switch {
+	case err == nil:
+		if next := t.catalog.updatedBy(locked); next != nil {
+			return &oldTypesError{reason: schemaChanged, next: next}
+		}
+		return nil
+	case sqlState(err) != "", ctx.Err() != nil, isTxClosed(err):
+		return err
+	default:
+		// database/sql commits although Apply has left rows open, but can run no other query.
+		t.waived = true
+		return &oldTypesError{reason: notChecked}
+	}
+}
