@@ -46,7 +46,7 @@ func readBrokerCheckpoints(logDir string, name DirectoryName) brokerCheckpoints 
 
 // readCheckpoint returns offset 0 if the file or the entry is absent.
 func readCheckpoint(path, key string) checkpoint {
-	f := openFile(path)
+	f := openFile(path).limited()
 	defer f.close()
 	c := checkpoint{path: path, exists: !errors.Is(f.err, fs.ErrNotExist), written: f.modified}
 	switch {

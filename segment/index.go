@@ -69,13 +69,14 @@ type indexReader struct {
 	file
 	in       *bufio.Reader // nil at the end
 	position int64
-	failed   bool // its remaining entries are unknown
+	version  uint16 // of the last entry read
+	failed   bool   // its remaining entries are unknown
 }
 
 // newIndexReader reads to the current end of the file, because a broker appends an
 // entry after its marker.
 func newIndexReader(f file) *indexReader {
-	return &indexReader{file: f, in: bufio.NewReader(io.NewSectionReader(f.f, 0, math.MaxInt64))}
+	return &indexReader{file: f.limited(), in: bufio.NewReader(io.NewSectionReader(f.f, 0, math.MaxInt64))}
 }
 
 func (s *logSegment) newIndexReader() *indexReader {
@@ -87,19 +88,23 @@ func (s *logSegment) newIndexReader() *indexReader {
 
 // reopen continues in f, which has grown or appeared since the reader reached its end.
 func (r *indexReader) reopen(f file) {
-	r.file = f
+	r.file = f.limited()
 	r.in = bufio.NewReader(io.NewSectionReader(f.f, r.position, math.MaxInt64-r.position))
 }
 
 func (r *indexReader) each(yield func(IndexEntry, *Problem) bool) bool {
 	for {
-		if e, problem, ok := r.read(); !ok || !yield(e, problem) {
+		e, problem, ok := r.read()
+		if ok && problem == nil && r.version != 0 {
+			problem = r.unknownVersion(e)
+		}
+		if !ok || !yield(e, problem) {
 			return !ok
 		}
 	}
 }
 
-// read returns the next entry or problem. ok is false at the end.
+// read returns the next entry or problem. ok is false at the end. The caller must check r.version.
 func (r *indexReader) read() (e IndexEntry, problem *Problem, ok bool) {
 	if r.in == nil {
 		return e, nil, false
@@ -119,12 +124,14 @@ func (r *indexReader) read() (e IndexEntry, problem *Problem, ok bool) {
 	e.FirstOffset = int64At(raw, 10)
 	e.LastOffset = int64At(raw, 18)
 	e.LastStableOffset = int64At(raw, 26)
-	if version := binary.BigEndian.Uint16(raw); version != 0 {
-		problem = e.problem(fmt.Sprint("unknown entry version ", version), "read_committed fetches may fail")
-	}
+	r.version = binary.BigEndian.Uint16(raw)
 	_, _ = r.in.Discard(indexEntryLen) // it is buffered
 	r.position += indexEntryLen
-	return e, problem, true
+	return e, nil, true
+}
+
+func (r *indexReader) unknownVersion(e IndexEntry) *Problem {
+	return e.problem(fmt.Sprint("unknown entry version ", r.version), "read_committed fetches may fail")
 }
 
 // peekLastOffset returns the last offset of the next entry, or -1.

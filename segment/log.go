@@ -83,6 +83,18 @@ func openFile(path string) (f file) {
 	return f
 }
 
+// maxSideFileBytes limits a transaction index, snapshot or checkpoint. A segment has at most
+// 2 GiB, and an index entry is less than half the size of its abort marker.
+const maxSideFileBytes = 1 << 30
+
+// limited returns f, with an error if it exceeds maxSideFileBytes.
+func (f file) limited() file {
+	if f.size > maxSideFileBytes {
+		f.err = fmt.Errorf("larger than %d GiB", maxSideFileBytes>>30)
+	}
+	return f
+}
+
 func (f file) close() { _ = f.f.Close() } // it is read-only, or nil
 
 // Open opens one partition directory, or .log files of one directory. The error is a

@@ -28,7 +28,7 @@ func (s snapshot) has(t *Transaction) bool {
 // snapshotAt returns nil unless a valid .snapshot file exists. A broker writes one
 // for each new segment.
 func (l *Log) snapshotAt(offset int64) (snapshot, *Problem) {
-	f := openFile(l.path(offset, ".snapshot"))
+	f := openFile(l.path(offset, ".snapshot")).limited()
 	defer f.close()
 	if errors.Is(f.err, fs.ErrNotExist) {
 		return nil, nil

@@ -12,6 +12,9 @@ import (
 // data that was compacted or deleted. Its memory grows only with the number of
 // producers, files and hidden transactions.
 //
+// Adjacent entries that are invalid or match no abort marker are one problem. After 100 such
+// problems in a file, one more counts the rest.
+//
 // The wrong LSOs and harmless differences of a segment are one problem, which is reported
 // last. It is corrupt only if it hides an aborted transaction. A marker that is certainly
 // missing is corrupt too.
@@ -42,10 +45,19 @@ type indexCheck struct {
 	next, limit int64 // bounds of the next entry's last offset
 	entry       IndexEntry
 	pending     bool // entry is valid and not yet matched
+	bad         badEntries
 	reopened    file
 }
 
+// report reports p after the bad entries that precede it.
 func (c *indexCheck) report(p *Problem) {
+	if !c.bad.full() {
+		c.endRun()
+	}
+	c.emit(p)
+}
+
+func (c *indexCheck) emit(p *Problem) {
 	if !c.strict {
 		p.Corrupt = false
 		p.Doubt = 0
@@ -58,6 +70,7 @@ func (c *indexCheck) begin(segment int) {
 		s := c.scan.segments[segment]
 		c.segment = s
 		c.reader = s.newIndexReader()
+		c.bad = badEntries{}
 		c.next = s.base
 		c.limit = c.scan.limit(segment)
 		c.advance()
@@ -66,32 +79,41 @@ func (c *indexCheck) begin(segment int) {
 
 // advance moves to the next entry that is valid by itself.
 func (c *indexCheck) advance() {
+	const effect = "consumers may receive aborted records or skip committed ones"
 	for {
 		var problem *Problem
 		c.entry, problem, c.pending = c.reader.read()
-		if !c.pending {
+		switch e := &c.entry; {
+		case !c.pending:
+			return
+		case c.reader.failed:
+			c.report(problem)
+		case problem != nil:
+			c.reject(func() *Problem { return problem })
+		case c.reader.version != 0:
+			c.reject(func() *Problem { return c.reader.unknownVersion(*e) })
+		case e.FirstOffset < 0 || e.FirstOffset > e.LastOffset:
+			c.reject(func() *Problem {
+				return e.problem(fmt.Sprintf("invalid range %d to %d", e.FirstOffset, e.LastOffset), effect)
+			})
+		case !c.inOrder(e.LastOffset):
+			c.reject(func() *Problem {
+				return e.problem(fmt.Sprintf("last offset %d is out of order or outside the segment", e.LastOffset), effect)
+			})
+		default:
+			c.next = e.LastOffset + 1
 			return
 		}
-		if problem == nil {
-			problem = c.validate(c.entry)
-		}
-		if problem == nil {
-			c.next = c.entry.LastOffset + 1
-			return
-		}
-		c.report(problem)
 	}
 }
 
-func (c *indexCheck) validate(e IndexEntry) *Problem {
-	const effect = "consumers may receive aborted records or skip committed ones"
-	switch following := c.reader.peekLastOffset(); {
-	case e.FirstOffset < 0 || e.FirstOffset > e.LastOffset:
-		return e.problem(fmt.Sprintf("invalid range %d to %d", e.FirstOffset, e.LastOffset), effect)
-	case e.LastOffset < c.next, e.LastOffset >= c.limit, c.next <= following && following < e.LastOffset:
-		return e.problem(fmt.Sprintf("last offset %d is out of order or outside the segment", e.LastOffset), effect)
+// inOrder reports whether the last offset of the entry just read fits between its neighbours.
+func (c *indexCheck) inOrder(last int64) bool {
+	if last < c.next || last >= c.limit {
+		return false
 	}
-	return nil
+	following := c.reader.peekLastOffset()
+	return following < max(c.next, 1) || following >= last // a last offset of 0 is padding, and says nothing about this entry
 }
 
 // skipTo drops the entries whose markers were unreadable.
@@ -114,13 +136,16 @@ func (c *indexCheck) end() {
 		c.report(&Problem{File: c.entry.File, Position: c.entry.Position, Reason: "entries beyond the end of the log; normal while a broker writes"})
 	}
 	c.skipTo(c.limit)
+	c.endRun()
 }
 
 // rejectBelow reports the entries below offset, which matched no abort marker.
 func (c *indexCheck) rejectBelow(offset int64) {
 	for ; c.pending && c.entry.LastOffset < offset; c.advance() {
 		e := c.entry
-		c.report(e.problem(fmt.Sprintf("offset %d is no abort marker of producer %d", e.LastOffset, e.ProducerID), skipEffect(e)))
+		c.reject(func() *Problem {
+			return e.problem(fmt.Sprintf("offset %d is no abort marker of producer %d", e.LastOffset, e.ProducerID), skipEffect(e))
+		})
 	}
 }
 

@@ -17,7 +17,8 @@ func (s *session) verifyCommand() *cobra.Command {
 		Short: "check CRCs, offset order and the indexes",
 		Long: `Check CRCs, offset order and the offset index, recompute the transaction index
 from the log, and print each difference with its effect on consumers. Records
-are not decompressed, and the time index is not checked.
+are not decompressed, and the time index is not checked. Adjacent bad entries of
+a .txnindex are one problem; after 100 of those, one more counts the file's rest.
 
 A "wrong index" can be rebuilt from the log, but a "corrupt batch" cannot. The
 text ends with the .index files to delete while the broker is stopped, so that it
