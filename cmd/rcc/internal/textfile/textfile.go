@@ -1,4 +1,4 @@
-// Package textfile decodes text files as editors and shells save them.
+// Package textfile reads files of a limited size, and decodes text as editors and shells save it.
 package textfile
 
 import (
