@@ -260,20 +260,15 @@ func (a *App) FlushNotes() {
 	a.quota.allowNote()
 }
 
-// maxProblems limits the property errors printed. A file in the wrong format has
-// an error on every line.
-const maxProblems = 20
-
 func (a *App) printPropertyErrors(err *clientconf.Error) {
-	problems := err.Problems
-	for _, p := range problems[:min(len(problems), maxProblems)] {
+	for _, p := range err.Problems {
 		text := p.String()
 		if p.Hint != "" {
 			text += "; " + p.Hint
 		}
 		a.printLine("error: " + OneLine(text))
 	}
-	if more := len(problems) - maxProblems; more > 0 {
-		a.printLine("error: " + Plural(int64(more), "more problem"))
+	if err.Omitted > 0 {
+		a.printLine("error: " + Plural(int64(err.Omitted), "more problem"))
 	}
 }

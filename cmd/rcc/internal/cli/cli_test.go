@@ -7,6 +7,7 @@ import (
 	"io"
 	"net"
 	"os"
+	"strings"
 	"syscall"
 	"testing"
 
@@ -70,4 +71,9 @@ func TestFormatBytes(t *testing.T) {
 	for n, want := range map[int64]string{0: "0 B", 999: "999 B", 1000: "1 kB", 1234: "1.23 kB", 999_499: "999 kB", 999_500: "1 MB", 12_345_678: "12.3 MB", 5e15: "5 PB"} {
 		require.Equal(t, want, FormatBytes(n))
 	}
+}
+
+func TestNearestSkipsWordsOfAnotherLength(t *testing.T) {
+	long := strings.Repeat("x", 1000)
+	require.Zero(t, testing.AllocsPerRun(1, func() { Nearest(long, []string{"consume", "lag"}) }))
 }

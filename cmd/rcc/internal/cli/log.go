@@ -67,6 +67,9 @@ type LogProblems struct {
 	MissingMarkers   int64 // not among the Notes
 }
 
+// maxProblems limits the printed problems of each severity.
+const maxProblems = 20
+
 // MaxMissingMarkers is higher than the limit for other problems, because an operator must find each transaction's outcome.
 const MaxMissingMarkers = 1000
 

@@ -151,15 +151,17 @@ func DidYouMean(word string) string {
 func Nearest(s string, words []string) string {
 	best := ""
 	distance := max(2, len(s)/3) + 1
+	lower := strings.ToLower(s)
 	for _, word := range words {
-		if d := editDistance(strings.ToLower(s), word); d < min(distance, len(word)) {
+		limit := min(distance, len(word))
+		if d := editDistance(lower, word, limit); d < limit {
 			best = word
 			distance = d
 		}
 	}
 	if best == "" && len(s) >= 2 {
 		for _, word := range words {
-			if strings.HasPrefix(word, strings.ToLower(s)) {
+			if strings.HasPrefix(word, lower) {
 				return word
 			}
 		}
@@ -168,15 +170,18 @@ func Nearest(s string, words []string) string {
 }
 
 // editDistance returns the number of insertions, deletions, substitutions and
-// adjacent transpositions that turn a into b.
-func editDistance(a, b string) int {
+// adjacent transpositions that turn a into b. It returns limit as soon as the result cannot be lower.
+func editDistance(a, b string, limit int) int {
+	if max(len(a)-len(b), len(b)-len(a)) >= limit {
+		return limit
+	}
 	before := make([]int, len(b)+1)
 	row := make([]int, len(b)+1)
+	next := make([]int, len(b)+1)
 	for j := range row {
 		row[j] = j
 	}
 	for i := 1; i <= len(a); i++ {
-		next := make([]int, len(b)+1)
 		next[0] = i
 		for j := 1; j <= len(b); j++ {
 			cost := 1
@@ -188,8 +193,13 @@ func editDistance(a, b string) int {
 				next[j] = min(next[j], before[j-2]+1)
 			}
 		}
+		if slices.Min(next) >= limit {
+			return limit
+		}
+		spare := before
 		before = row
 		row = next
+		next = spare
 	}
 	return row[len(b)]
 }

@@ -87,11 +87,15 @@ func (l *loader) applySchemes() {
 	}
 }
 
+// maxAddressBytes exceeds the longest DNS name with a port.
+const maxAddressBytes = 300
+
 // CheckAddress validates an address from [SplitAddresses]. It returns an error
 // message and an optional hint, or empty strings if the address is valid. Neither
 // result quotes the address, which could be a URL that contains a password.
 func CheckAddress(address string) (problem, hint string) {
 	switch {
+	case len(address) > maxAddressBytes:
 	case strings.Contains(address, "@"):
 		hint = "remove the credentials and set sasl.username and sasl.password instead"
 	case strings.Contains(address, "://"):

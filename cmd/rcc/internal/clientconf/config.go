@@ -54,14 +54,22 @@ type Config struct {
 // written one.
 type Ignored struct {
 	File     string
-	Keys     []string // sorted
+	Keys     []string // sorted; at most maxIgnoredKeys
+	Omitted  int      // further lines without effect
 	Adjusted []string // each a key and its actual effect
 }
+
+// maxIgnoredKeys limits the keys that the note about a file names.
+const maxIgnoredKeys = 100
 
 func (i Ignored) String() string {
 	parts := i.Adjusted
 	if len(i.Keys) > 0 {
-		parts = append([]string{"ignoring unused properties: " + strings.Join(i.Keys, ", ")}, parts...)
+		keys := strings.Join(i.Keys, ", ")
+		if i.Omitted > 0 {
+			keys += fmt.Sprintf(" and %d more", i.Omitted)
+		}
+		parts = append([]string{"ignoring unused properties: " + keys}, parts...)
 	}
 	return i.File + ": " + strings.Join(parts, "; ")
 }
@@ -105,10 +113,11 @@ func (c *Config) addOptions(opts ...kgo.Opt) { c.options = append(c.options, opt
 // build converts the merged settings into l.config.
 func (l *loader) build() {
 	l.rejectUnsupported()
-	malformed := len(l.problems)
+	malformed := l.count
 	l.resolveReferences()
-	if len(l.problems) > malformed {
-		return // an unresolved value would cause misleading problems
+	l.checkLengths()
+	if l.count > malformed {
+		return // an unresolved value would cause misleading problems, and an overlong one is slow to check
 	}
 	l.configureBrokers()
 	l.configureIdentity()
@@ -119,6 +128,20 @@ func (l *loader) build() {
 	l.applySchemes()
 	l.configureSecurity()
 	l.explainValues()
+}
+
+// maxValueBytes limits a value that cannot hold inline PEM.
+const maxValueBytes = 64 << 10
+
+// pemProperties can hold inline PEM.
+var pemProperties = []string{caPEM, httpsCAPEM, truststoreCertificates, certificatePEM, keyPEM, keystoreChain, keystoreKey, saslJaasConfig}
+
+func (l *loader) checkLengths() {
+	for name, s := range l.settings {
+		if len(s.value) > maxValueBytes && !slices.Contains(pemProperties, name) {
+			l.addProblem(s, "", "longer than %d KiB", maxValueBytes>>10)
+		}
+	}
 }
 
 // kgo's length limits, in bytes.

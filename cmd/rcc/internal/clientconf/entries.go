@@ -61,6 +61,15 @@ func entryName(path, alias string, index int) string {
 	return fmt.Sprintf("entry %.100q of %s", alias, path)
 }
 
+// entries counts the keys and certificates, usable or not.
+func (s *store) entries() int {
+	n := len(s.certificates) + len(s.keys) + len(s.skipped)
+	for _, k := range s.keys {
+		n += len(k.chain)
+	}
+	return n
+}
+
 // addCertificate adds a certificate, or skips it if crypto/x509 rejects it.
 func (s *store) addCertificate(entry string, der []byte) {
 	c, err := x509.ParseCertificate(der)

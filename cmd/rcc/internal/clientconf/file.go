@@ -3,40 +3,19 @@ package clientconf
 import (
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
-	"os"
 	"strings"
 
 	"example.com/readcommitted/cmd/rcc/internal/textfile"
 )
-
-// maxFileBytes limits the size of an input file. Real CA bundles and key stores
-// are much smaller.
-const maxFileBytes = 8 << 20
 
 // readFile reads a file or pipe to the end. Its errors omit the path.
 func readFile(name string) ([]byte, fs.FileMode, error) {
 	if err := checkFileName(name); err != nil {
 		return nil, 0, err
 	}
-	f, err := os.Open(name)
-	if err != nil {
-		return nil, 0, withoutPath(err)
-	}
-	defer func() { _ = f.Close() }() // opened read-only
-	info, err := f.Stat()
-	if err != nil {
-		return nil, 0, withoutPath(err)
-	}
-	text, err := io.ReadAll(io.LimitReader(f, maxFileBytes+1))
-	switch {
-	case err != nil:
-		return nil, 0, withoutPath(err)
-	case len(text) > maxFileBytes:
-		return nil, 0, fmt.Errorf("larger than %d MiB", maxFileBytes>>20)
-	}
-	return text, info.Mode(), nil
+	data, mode, err := textfile.Read(name, textfile.ConfigLimit)
+	return data, mode, withoutPath(err)
 }
 
 // readFunc has the signature of [readFile].
@@ -67,6 +46,9 @@ func (read readFunc) readText(name string) (string, fs.FileMode, error) {
 		return "", 0, err
 	}
 	text, err := textfile.Decode(data)
+	if err == nil {
+		err = textfile.CheckLines(text)
+	}
 	return text, mode, err
 }
 

@@ -100,8 +100,9 @@ type token struct {
 // jaasLexer splits a JAAS entry into tokens.
 type jaasLexer struct{ rest string }
 
-// jaasSpace matches whitespace and comments.
-var jaasSpace = regexp.MustCompile(`^(\s+|//.*|/\*(?s:.*?)\*/)*`)
+// jaasSpace matches whitespace and comments. As in Java, a comment without an end takes the rest
+// of the text, which each later token would otherwise search again.
+var jaasSpace = regexp.MustCompile(`^(\s+|//.*|/\*(?s:.*?)(\*/|$))*`)
 
 func (t *jaasLexer) next() token {
 	t.rest = t.rest[len(jaasSpace.FindString(t.rest)):]

@@ -8,6 +8,10 @@ import (
 	"strings"
 )
 
+// maxKeystoreEntries limits the keys and certificates of a key store, because each key is
+// compared with each certificate.
+const maxKeystoreEntries = 2000
+
 // clientCertificates loads the certificates and keys for mutual TLS. Of several,
 // crypto/tls presents the first that the broker accepts.
 func (l *loader) clientCertificates() []tls.Certificate {
@@ -25,6 +29,10 @@ func (l *loader) clientCertificates() []tls.Certificate {
 			return nil
 		}
 	} else if s, ok = l.keyPair(); !ok {
+		return nil
+	}
+	if s.entries() > maxKeystoreEntries {
+		l.addProblem(source, "", "more than %d keys and certificates", maxKeystoreEntries)
 		return nil
 	}
 	const mismatch = "the private key does not match the client certificate"
@@ -144,14 +152,21 @@ func buildChain(key crypto.PrivateKey, certificates []*x509.Certificate) (tls.Ce
 		return tls.Certificate{}, false
 	}
 	result := tls.Certificate{PrivateKey: key, Leaf: certificates[leaf]}
+	unused := make(map[string][]*x509.Certificate) // by subject
+	seen := map[string]bool{string(result.Leaf.Raw): true}
+	for _, c := range certificates {
+		if !seen[string(c.Raw)] {
+			subject := strings.ToLower(c.Subject.String())
+			unused[subject] = append(unused[subject], c)
+			seen[string(c.Raw)] = true
+		}
+	}
 	chain := []*x509.Certificate{result.Leaf}
 	for i := 0; i < len(chain); i++ {
 		result.Certificate = append(result.Certificate, chain[i].Raw)
-		for _, c := range certificates {
-			if strings.EqualFold(c.Subject.String(), chain[i].Issuer.String()) && !slices.ContainsFunc(chain, c.Equal) {
-				chain = append(chain, c)
-			}
-		}
+		issuer := strings.ToLower(chain[i].Issuer.String())
+		chain = append(chain, unused[issuer]...)
+		delete(unused, issuer)
 	}
 	return result, true
 }

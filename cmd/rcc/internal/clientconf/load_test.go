@@ -311,7 +311,7 @@ func TestUnreadableFiles(t *testing.T) {
 	require.ErrorContains(t, err, dir+": is a directory")
 
 	big := filepath.Join(dir, "big")
-	require.NoError(t, os.WriteFile(big, make([]byte, maxFileBytes+1), 0o600))
+	require.NoError(t, os.WriteFile(big, make([]byte, 8<<20+1), 0o600))
 	_, err = Load(Sources{Files: []string{big}})
 	require.ErrorContains(t, err, "larger than 8 MiB")
 }

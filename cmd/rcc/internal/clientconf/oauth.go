@@ -21,6 +21,8 @@ import (
 	"github.com/twmb/franz-go/pkg/sasl/oauth"
 	"golang.org/x/oauth2"
 	"golang.org/x/oauth2/clientcredentials"
+
+	"example.com/readcommitted/internal/escape"
 )
 
 // RFC 7628, section 3.1.
@@ -100,7 +102,7 @@ func tokenFile(path string) func(context.Context) (string, error) {
 			err = errors.New("the file is empty")
 		}
 		if err != nil {
-			return "", &LoginError{Text: fmt.Sprintf("cannot read an OAuth token from %s: %v", path, err), Hint: "check " + oauthEndpoint}
+			return "", &LoginError{Text: fmt.Sprintf("cannot read an OAuth token from %s: %v", escape.Excerpt(path, maxMessageBytes), err), Hint: "check " + oauthEndpoint}
 		}
 		return text, nil
 	}
@@ -177,7 +179,7 @@ func (l *loader) endpointTLS(options jaasOptions) clientTLS {
 	endpoint.settings[caLocation] = l.settings[httpsCALocation]
 	endpoint.settings[caPEM] = l.settings[httpsCAPEM]
 	config := endpoint.tlsConfig()
-	l.problems = append(l.problems, endpoint.problems...)
+	l.addAll(endpoint.problemList)
 	l.config.Warnings = append(l.config.Warnings, endpoint.config.Warnings...)
 	return config
 }

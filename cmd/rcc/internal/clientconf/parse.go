@@ -31,10 +31,13 @@ func parseFile(file string, rank int, text string, d dialect, r *problemList) []
 		if line == "" || line[0] == '#' || line[0] == '!' {
 			continue
 		}
+		var joined strings.Builder
 		for d != dialectKcat && continued(line) && i+1 < len(lines) {
 			i++
-			line = line[:len(line)-1] + strings.TrimLeft(lines[i], space)
+			joined.WriteString(line[:len(line)-1])
+			line = strings.TrimLeft(lines[i], space)
 		}
+		line = joined.String() + line
 		if problem := s.parse(line, d); problem != "" {
 			r.addProblem(s, "", "%s", problem)
 			continue

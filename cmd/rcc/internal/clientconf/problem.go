@@ -4,7 +4,10 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"sort"
 	"strings"
+
+	"example.com/readcommitted/internal/escape"
 )
 
 // Problem describes one configuration error. It never contains a property value,
@@ -36,31 +39,66 @@ func (p Problem) String() string {
 }
 
 // Error holds one or more problems, ordered by file and line, then by argument.
-type Error struct{ Problems []Problem }
+type Error struct {
+	Problems []Problem // the first ones
+	Omitted  int       // the number of the others
+}
 
 func (e *Error) Error() string {
 	lines := make([]string, len(e.Problems))
 	for i, p := range e.Problems {
 		lines[i] = p.String()
 	}
+	if e.Omitted > 0 {
+		lines = append(lines, fmt.Sprintf("and %d more", e.Omitted))
+	}
 	return strings.Join(lines, "\n")
 }
 
-type problemList struct{ problems []Problem }
+const (
+	// maxProblems limits the problems of an [Error]. A file in the wrong format has one on every line.
+	maxProblems = 20
+	// maxMessageBytes limits a message that can quote a path or a reference.
+	maxMessageBytes = 1000
+)
+
+// problemList keeps the first maxProblems problems in the order of [Error], and counts all.
+type problemList struct {
+	problems []Problem
+	count    int
+}
 
 // addProblem records a problem at the location of s.
 func (r *problemList) addProblem(s setting, hint, format string, args ...any) {
-	r.problems = append(r.problems, Problem{
-		File: s.file, Line: s.line, Key: s.key, Text: fmt.Sprintf(format, args...), Hint: hint, rank: s.rank,
+	text := escape.Excerpt(fmt.Sprintf(format, args...), maxMessageBytes)
+	r.insert(Problem{File: s.file, Line: s.line, Key: s.key, Text: text, Hint: hint, rank: s.rank})
+	r.count++
+}
+
+// addAll records the problems of another list.
+func (r *problemList) addAll(other problemList) {
+	for _, p := range other.problems {
+		r.insert(p)
+	}
+	r.count += other.count
+}
+
+func (r *problemList) insert(p Problem) {
+	if i := r.indexFor(p.rank, p.Line); i < maxProblems {
+		r.problems = slices.Insert(r.problems[:min(len(r.problems), maxProblems-1)], i, p)
+	}
+}
+
+// indexFor returns the place of a new problem. It is maxProblems if the list would not keep it.
+func (r *problemList) indexFor(rank, line int) int {
+	return sort.Search(len(r.problems), func(i int) bool {
+		return cmp.Or(cmp.Compare(r.problems[i].rank, rank), cmp.Compare(r.problems[i].Line, line)) > 0
 	})
 }
 
 func (r *problemList) err() error {
-	if len(r.problems) == 0 {
+	if r.count == 0 {
 		return nil
 	}
-	slices.SortStableFunc(r.problems, func(a, b Problem) int {
-		return cmp.Or(cmp.Compare(a.rank, b.rank), cmp.Compare(a.Line, b.Line))
-	})
-	return &Error{Problems: r.problems}
+	return &Error{Problems: r.problems, Omitted: r.count - len(r.problems)}
 }

@@ -5,6 +5,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 )
 
 // Canonical property names. See aliases for other spellings.
@@ -127,13 +128,16 @@ const (
 	categoryUnsupported // rejected, because ignoring it would drop behaviour that the user relies on
 )
 
+// maxKeyBytes limits the keys of config providers, which users choose and errors quote.
+const maxKeyBytes = 256
+
 // classify returns the category of a property. It also returns the canonical
 // name of a supported property, or the hint for an ignored or unsupported one.
 func classify(key string) (k category, name, hint string) {
 	if name, ok := aliases[key]; ok {
 		key = name
 	}
-	if supportedProperties[key] || strings.HasPrefix(key, configProviders+".") {
+	if supportedProperties[key] || strings.HasPrefix(key, configProviders+".") && len(key) <= maxKeyBytes {
 		return categorySupported, key, ""
 	}
 	if hint, ok := unsupportedProperties[key]; ok {
@@ -171,14 +175,14 @@ func quotableKey(key string) string {
 }
 
 // knownNames returns the sorted candidates for spelling suggestions.
-func knownNames() []string {
+var knownNames = sync.OnceValue(func() []string {
 	names := slices.Collect(maps.Keys(supportedProperties))
 	for _, more := range []map[string]string{aliases, unsupportedProperties, ignoredProperties} {
 		names = slices.AppendSeq(names, maps.Keys(more))
 	}
 	slices.Sort(names)
 	return names
-}
+})
 
 // Hints for properties that have no effect.
 const (

@@ -7,10 +7,15 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+
+	"example.com/readcommitted/cmd/rcc/internal/textfile"
 )
 
 // reference matches ${provider:key} and ${provider:path:key} (KIP-297).
 var reference = regexp.MustCompile(`\$\{([^}:]*):(?:([^}:]*):)?([^}]*)\}`)
+
+// maxReferences limits the references of a configuration, because each can parse a whole file.
+const maxReferences = 100
 
 // resolveReferences replaces the references to config providers in all values.
 // As in Java, a reference is literal text unless config.providers lists its
@@ -28,7 +33,13 @@ func (l *loader) resolveReferences() {
 // unless the setting is unused.
 func (l *loader) resolve(name string) {
 	s := l.settings[name]
-	if !reference.MatchString(s.value) {
+	found := len(reference.FindAllStringIndex(s.value, maxReferences+1))
+	if found == 0 {
+		return
+	}
+	l.references += found
+	if l.references > maxReferences {
+		l.addProblem(s, "", "the properties have more than %d ${...} references", maxReferences)
 		return
 	}
 	declared := splitList(l.value(configProviders))
@@ -44,6 +55,11 @@ func (l *loader) resolve(name string) {
 		}
 		if err != nil {
 			l.addProblem(s, "", "%s: %v", text, err)
+		}
+		l.provided += int64(len(value))
+		if textfile.ConfigLimit.Check(name, l.provided) != nil {
+			l.addProblem(s, "", "%s: the referenced values exceed %d MiB in all", text, textfile.ConfigLimit)
+			return ""
 		}
 		return value
 	})

@@ -9,6 +9,22 @@ import (
 // securityPrefixes are the beginnings of all security properties.
 var securityPrefixes = []string{"ssl", "sasl", "security", "enable.ssl", "https.ca"}
 
+// securityNames holds the security properties by their first word.
+var securityNames = func() map[string][]string {
+	names := make(map[string][]string)
+	for _, name := range knownNames() {
+		if isSecurityKey(name) {
+			names[firstWord(name)] = append(names[firstWord(name)], name)
+		}
+	}
+	return names
+}()
+
+func firstWord(key string) string {
+	word, _, _ := strings.Cut(key, ".")
+	return word
+}
+
 func isSecurityKey(key string) bool {
 	return slices.ContainsFunc(securityPrefixes, func(prefix string) bool { return strings.HasPrefix(key, prefix) })
 }
@@ -21,38 +37,56 @@ func (l *loader) suggest(word string, names ...string) string {
 	return l.Suggest(word, names)
 }
 
-// rejectUnknown reports an unknown property.
+// rejectUnknown reports an unknown property. It searches for a spelling only if the problem is shown.
 func (l *loader) rejectUnknown(s setting) {
-	hint := l.suggest(s.key, knownNames()...)
+	hint := ""
+	if l.indexFor(s.rank, s.line) < maxProblems {
+		hint = l.suggest(s.key, knownNames()...)
+	}
 	if hint != "" {
 		hint = "did you mean " + hint + "?"
 	}
 	l.addProblem(setting{key: quotableKey(s.key), file: s.file, line: s.line, rank: s.rank}, hint, "unknown property")
 }
 
-// ignoreUnknown handles an unknown key in a file, which may belong to another
-// Kafka component. It rejects a key that looks like a misspelled security
-// property. It also rejects a key that looks like no property, unless the file
-// is known to be a client's.
-func (l *loader) ignoreUnknown(s setting, isClientFile bool) {
-	key := strings.NewReplacer("_", ".", "-", ".").Replace(strings.ToLower(s.key))
+var keySeparators = strings.NewReplacer("_", ".", "-", ".")
+
+// normalizeKey undoes the spellings of environment variables and flags.
+func normalizeKey(key string) string { return keySeparators.Replace(strings.ToLower(key)) }
+
+// intendedName returns the property that a normalized key probably misspells, or "".
+func (l *loader) intendedName(key string) string {
 	nearest := l.suggest(key, knownNames()...)
-	first, _, _ := strings.Cut(key, ".")
-	if nearestFirst, _, _ := strings.Cut(nearest, "."); strings.HasSuffix(key, "."+nearest) || l.suggest(first, nearestFirst) == "" {
-		nearest = "" // another component's key, such as consumer.security.protocol
+	if strings.HasSuffix(key, "."+nearest) || l.suggest(firstWord(key), firstWord(nearest)) == "" {
+		return "" // another component's key, such as consumer.security.protocol
 	}
+	return nearest
+}
+
+// concernsSecurity reports whether an unknown key looks like a misspelled security property.
+// Every key of a file needs this check, so it searches all names only for a key that is close to one.
+func (l *loader) concernsSecurity(key string) bool {
+	key = normalizeKey(key)
+	if isSecurityKey(key) {
+		return true
+	}
+	for word, names := range securityNames {
+		if l.suggest(firstWord(key), word) != "" && l.suggest(key, names...) != "" {
+			return isSecurityKey(l.intendedName(key))
+		}
+	}
+	return false
+}
+
+// describeUnknown names an unknown key for the list of ignored ones.
+func (l *loader) describeUnknown(s setting) string {
 	name := quotableKey(s.key)
-	concernsSecurity := isSecurityKey(key) || isSecurityKey(nearest)
-	notAProperty := name == "" && !isClientFile
-	if concernsSecurity || notAProperty {
-		l.rejectUnknown(s)
-		return
-	}
 	if name == "" {
 		name = fmt.Sprintf("line %d", s.line)
 	}
-	if category, _, _ := classify(nearest); category == categorySupported {
-		name += " (did you mean " + nearest + "?)"
+	intended := l.intendedName(normalizeKey(s.key))
+	if category, _, _ := classify(intended); category == categorySupported {
+		name += " (did you mean " + intended + "?)"
 	}
-	l.ignore(s.file, name)
+	return name
 }
