@@ -3,6 +3,7 @@ package conformance
 import (
 	"bytes"
 	"compress/gzip"
+	"fmt"
 	"io"
 	"slices"
 	"time"
@@ -127,7 +128,11 @@ func decompress(compressed []byte) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	return io.ReadAll(io.LimitReader(r, maxDecompressedBytes))
+	raw, err := io.ReadAll(io.LimitReader(r, maxDecompressedBytes+1))
+	if len(raw) > maxDecompressedBytes {
+		return nil, fmt.Errorf("larger than %d MiB", maxDecompressedBytes>>20)
+	}
+	return raw, err
 }
 
 // decode decodes partition p of the saved response for invariant checks.

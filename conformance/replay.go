@@ -112,6 +112,9 @@ func checkRule(name string, v *model.FetchObservation, l *model.Log) ([]model.Vi
 }
 
 func (f *Finding) savedResponses() ([]*model.FetchObservation, error) {
+	if len(f.Answers) > 2 { // each can decompress to a thousand times its size
+		return nil, errors.New("the finding has more than two responses")
+	}
 	var out []*model.FetchObservation
 	for i := range f.Answers {
 		if f.Answers[i].Body == nil {

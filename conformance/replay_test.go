@@ -3,6 +3,7 @@ package conformance
 import (
 	"encoding/json"
 	"fmt"
+	"slices"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -115,5 +116,20 @@ func TestReplayClearsFindingIfResponseIsValid(t *testing.T) {
 			replayed := (&Report{Results: []Result{{Findings: []Finding{f}}}}).Replay()
 			require.Equal(t, tt.want, replayed[0].Outcome, replayed[0].Reason)
 		})
+	}
+}
+
+func TestReplaySkipsOversizedEvidence(t *testing.T) {
+	t.Parallel()
+	mebibyte := compress(make([]byte, 1<<20))
+	reasons := map[string][]Answer{"more than two responses": slices.Repeat([]Answer{{Body: mebibyte}}, 3)}
+	if !testing.Short() {
+		reasons["larger than 128 MiB"] = []Answer{{Body: slices.Repeat(mebibyte, 129)}}
+	}
+	for reason, responses := range reasons {
+		f := Finding{Subject: OfCluster, Outcome: Fail, Invariant: "U5", Answers: responses}
+		replayed := (&Report{Results: []Result{{Findings: []Finding{f}}}}).Replay()
+		require.Equal(t, Skip, replayed[0].Outcome)
+		require.Contains(t, replayed[0].Reason, reason)
 	}
 }

@@ -5,8 +5,16 @@ import (
 	"strings"
 
 	"example.com/readcommitted/cmd/rcc/internal/cli"
+	"example.com/readcommitted/cmd/rcc/internal/textfile"
 	"example.com/readcommitted/conformance"
 	"example.com/readcommitted/internal/clientcase"
+	"example.com/readcommitted/internal/escape"
+)
+
+const (
+	maxWordBytes = 60 // of an unknown ID, in its error
+	// maxReasonBytes keeps a report, which copies the reasons, small enough to be read again.
+	maxReasonBytes = 2000
 )
 
 // ReadKnownFailing parses a known-failing file, which has one "ID # reason" per
@@ -37,6 +45,9 @@ func readKnownFailing(file, noun string, findID func(word string) string) (known
 	if err != nil {
 		return nil, nil, &cli.UsageError{Err: fmt.Errorf("--known-failing: %w", err)}
 	}
+	if err := textfile.CheckLines(text); err != nil {
+		return nil, nil, &cli.UsageError{Err: fmt.Errorf("--known-failing: %s: %w", file, err)}
+	}
 	known = map[string]string{}
 	number := 0
 	for line := range strings.Lines(text) {
@@ -48,12 +59,12 @@ func readKnownFailing(file, noun string, findID func(word string) string) (known
 		}
 		id := findID(word)
 		if id == "" {
-			return nil, nil, &cli.UsageError{Err: fmt.Errorf("%s, line %d: unknown %s %q", file, number, noun, word), Hint: "write one " + noun + " per line: ID # reason"}
+			return nil, nil, &cli.UsageError{Err: fmt.Errorf("%s, line %d: unknown %s %q", file, number, noun, escape.Excerpt(word, maxWordBytes)), Hint: "write one " + noun + " per line: ID # reason"}
 		}
-		known[id] = strings.TrimSpace(reason)
+		known[id] = escape.Excerpt(strings.TrimSpace(reason), maxReasonBytes)
 		if flaky {
 			mayPass = append(mayPass, id)
 		}
 	}
-	return known, mayPass, nil
+	return known, cli.Unique(mayPass), nil
 }

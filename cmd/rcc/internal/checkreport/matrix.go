@@ -105,7 +105,7 @@ func (m *Matrix) WriteText(w io.Writer) error {
 	table := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	row := func(cells []string) {
 		for i := range cells {
-			cells[i] = escape.Printable(cells[i])
+			cells[i] = escape.Printable(escape.Excerpt(cells[i], maxTextBytes)) // every row is padded to the longest cell
 		}
 		fmt.Fprintln(table, strings.Join(cells, "\t")) //nolint:errcheck // Flush returns the error
 	}

@@ -18,6 +18,7 @@ import (
 	"example.com/readcommitted/cmd/rcc/internal/cli"
 	"example.com/readcommitted/cmd/rcc/internal/textfile"
 	"example.com/readcommitted/conformance"
+	"example.com/readcommitted/internal/escape"
 )
 
 // Report extends a [conformance.Report] with the verdict and the options that
@@ -319,22 +320,11 @@ func thousands(n int) string {
 	return s
 }
 
-// maxFileBytes limits the size of a report or known-failing file.
-const maxFileBytes = 1 << 30
-
 // readText reads a text file in any encoding that [textfile.Decode] supports.
 func readText(file string) (string, error) {
-	f, err := os.Open(file)
+	data, _, err := textfile.Read(file, textfile.ReportLimit)
 	if err != nil {
 		return "", err
-	}
-	defer f.Close() //nolint:errcheck // read-only file
-	data, err := io.ReadAll(io.LimitReader(f, maxFileBytes+1))
-	if err != nil {
-		return "", err
-	}
-	if len(data) > maxFileBytes {
-		return "", fmt.Errorf("%s is larger than %s", file, cli.FormatBytes(maxFileBytes))
 	}
 	text, err := textfile.Decode(data)
 	if err != nil {
@@ -349,14 +339,13 @@ func Read(file string) (*Report, error) {
 	if err != nil {
 		return nil, &cli.UsageError{Err: err}
 	}
-	report := &Report{}
-	err = json.NewDecoder(strings.NewReader(text)).Decode(report)
+	report, err := decode(text)
 	if err == nil && report.Report != nil && report.Schema == conformance.ReportSchema {
 		return report, nil
 	}
 	problem := fmt.Errorf("%s is not a valid report (schema %s)", file, conformance.ReportSchema)
 	if err != nil {
-		problem = fmt.Errorf("%w: %w", problem, err)
+		problem = fmt.Errorf("%w: %s", problem, escape.Excerpt(err.Error(), maxTextBytes))
 	}
 	return nil, &cli.UsageError{Err: problem, Hint: "create a report with rcc check run --report FILE.json"}
 }

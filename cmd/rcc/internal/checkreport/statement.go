@@ -94,7 +94,7 @@ func NewStatement(report *Report, impl *Implementation) *Statement {
 	s.evaluate(report)
 	s.Conformant = s.ExitCode() == cli.ExitOK
 	s.Result = map[int]string{cli.ExitOK: "conformant", cli.ExitFindings: "not conformant", cli.ExitUndecided: "incomplete"}[s.ExitCode()]
-	for _, id := range report.Judgement.Expected {
+	for _, id := range cli.Unique(report.Judgement.Expected) {
 		s.KnownFailing = append(s.KnownFailing, id+": "+report.KnownReason[id])
 	}
 	for _, list := range [][]string{s.Conditions, s.Clients, s.Failed, s.Undecided, s.Skipped, s.KnownFailing} {
