@@ -22,6 +22,7 @@ import (
 	"example.com/readcommitted/conformance"
 	"example.com/readcommitted/internal/testkit/bubble"
 	"example.com/readcommitted/internal/testkit/kafkatest"
+	"example.com/readcommitted/internal/testkit/sizetest"
 )
 
 // TestRealCheckLocalCluster runs the client scenarios on real brokers.
@@ -228,4 +229,11 @@ func TestSlowLocalBrokersGetAHintAboutLoad(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	require.ErrorIs(t, localStartError(ctx, timeout), cli.ErrInterrupted)
+}
+
+func TestShellHookKeepsOnlyTheEndOfItsOutput(t *testing.T) {
+	var err error
+	allocated := sizetest.Allocated(func() { err = shellHook("head -c 20000000 /dev/zero; echo {action}ed; exit 1")(t.Context(), "kill", 3) })
+	require.ErrorContains(t, err, "\x00killed")
+	require.Less(t, allocated, uint64(10<<20))
 }

@@ -1,7 +1,6 @@
 package check
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -31,6 +30,15 @@ const hookWaitDelay = 5 * time.Second
 // maxHookOutput limits how much of a hook's output an error includes.
 const maxHookOutput = 400
 
+// outputTail is a writer that keeps the last maxHookOutput bytes.
+type outputTail []byte
+
+func (t *outputTail) Write(data []byte) (int, error) {
+	kept := append(*t, data[max(0, len(data)-maxHookOutput):]...)
+	*t = kept[max(0, len(kept)-maxHookOutput):]
+	return len(data), nil
+}
+
 // shellHook returns a hook that runs the user's shell command. The substituted
 // values are a fixed word and a number, so they need no quoting. The command
 // runs in a separate process group, so Ctrl-C cannot interrupt a broker action
@@ -41,7 +49,7 @@ func shellHook(command string) func(context.Context, string, int32) error {
 		cmd := exec.CommandContext(ctx, "sh", "-c", line)
 		cmd.WaitDelay = hookWaitDelay
 		setProcessGroup(cmd)
-		var out bytes.Buffer
+		var out outputTail
 		cmd.Stdout = &out
 		cmd.Stderr = &out
 		err := cmd.Run()
@@ -52,7 +60,7 @@ func shellHook(command string) func(context.Context, string, int32) error {
 			err = nil
 		}
 		if err != nil {
-			return fmt.Errorf("%s: %w: %s", line, err, cli.OneLine(string(out.Bytes()[max(0, out.Len()-maxHookOutput):])))
+			return fmt.Errorf("%s: %w: %s", line, err, cli.OneLine(string(out)))
 		}
 		return nil
 	}
