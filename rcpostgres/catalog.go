@@ -3,17 +3,20 @@ package rcpostgres
 import (
 	"context"
 	"maps"
+	"sync"
 	"time"
 )
 
 // This file reads column types from PostgreSQL's catalog, and compares them.
 
-// catalog is a reading of a database's column types. It never changes.
+// catalog is a reading of a database's column types. Its types never change.
 type catalog struct {
 	readAt    time.Time // by the server's clock
 	relations map[oid]definition
 	// newestFunction stands for all parameter types, because only a new function can have others.
 	newestFunction oid
+	// laterSessions has the PIDs of the sessions that are known to have begun after readAt.
+	laterSessions *sync.Map
 }
 
 // oid identifies an object in the catalog. JSON has it as a number only after a cast to bigint.
@@ -23,8 +26,8 @@ type oid int64
 type definition struct {
 	// Hash covers its name, and the names and types of its columns.
 	Hash int64 `json:"hash"`
-	// Replacers covers the transactions that have replaced its rows in the catalog. Above read committed, a transaction sees
-	// the old rows of a later migration, although its statements get the new table. So only xmax shows that migration.
+	// Replacers covers the transactions that have replaced its columns in the catalog. Above read committed, a transaction sees
+	// the rows from before a later migration, although its statements get the new table. So only xmax shows that migration.
 	Replacers int64 `json:"replacers"`
 }
 
@@ -46,15 +49,17 @@ const (
 	// isLasting omits indexes and sequences, which no statement writes, and temporary tables, which
 	// may be new in each transaction. One that is LIKE another table locks that too.
 	isLasting = `c.relkind IN ('r', 'p', 'v', 'm', 'f', 'c') AND c.relpersistence <> 't'`
-	hashOf    = `hashtext(concat(c.relnamespace::regnamespace, '.', c.relname)) + sum_of_columns`
-	columnsOf = `SELECT sum(hashtext(concat_ws(' ', attnum, attname, atttypid, atttypmod))) AS sum_of_columns`
+	// hashOf has the current name, which the transaction's snapshot may not show.
+	hashOf         = `hashtext((pg_identify_object('pg_class'::regclass, c.oid, 0)).identity) + sum_of_columns`
+	newestFunction = `(SELECT max(oid)::bigint FROM pg_proc WHERE pronamespace <> pg_my_temp_schema() AND NOT pg_is_other_temp_schema(pronamespace))`
+	columnsOf      = `SELECT sum(hashtext(concat_ws(' ', attnum, attname, atttypid, atttypmod))) AS sum_of_columns`
 )
 
 // catalogStatement omits partitions, which have the types of their root. It adds enums, domains and ranges, because
 // a statement that casts to one fails once that is recreated. It adds the roles' settings under the OID 0, because only
 // a new session gets a new search_path.
 const catalogStatement = `SELECT json_build_object('at', clock_timestamp(),
-	'function', (SELECT max(oid)::bigint FROM pg_proc),
+	'function', ` + newestFunction + `,
 	'relations', (SELECT json_agg(r) FROM (
 		SELECT c.oid::bigint, ` + hashOf + ` AS hash
 		FROM pg_class c, LATERAL (` + columnsOf + ` FROM pg_attribute WHERE attrelid = c.oid AND attnum > 0) a
@@ -63,14 +68,13 @@ const catalogStatement = `SELECT json_build_object('at', clock_timestamp(),
 		UNION ALL SELECT 0, sum(hashtext(setconfig::text)) FROM pg_db_role_setting) r))`
 
 // lockedStatement goes by the locks, so that its time does not grow with the catalog, and other tables' migrations do not
-// matter. A locked relation has no row if this transaction has dropped it, or if it is newer than the snapshot. A function
-// has no lock, so a new one counts if a prepared statement has its name.
+// matter. A locked relation has no row if this transaction has dropped it, or if it is newer than the snapshot. It has no
+// parameter, or the server would plan it anew each time.
 const lockedStatement = `SELECT json_build_object('at', clock_timestamp(),
-	'function', (SELECT max(oid::bigint) FROM pg_proc WHERE oid > $1::bigint::oid AND pronamespace <> pg_my_temp_schema()
-		AND EXISTS (SELECT FROM pg_prepared_statements WHERE strpos(lower(statement), lower(proname)) > 0)),
+	'function', ` + newestFunction + `,
 	'relations', (SELECT json_agg(r) FROM (
 		SELECT l.oid::bigint, ` + hashOf + ` AS hash, l.exclusive AND a.recent IS NOT FALSE AS own,
-			CASE WHEN current_setting('transaction_isolation') <> 'read committed' THEN c.xmax::text::bigint + a.replacers END AS replacers
+			CASE WHEN current_setting('transaction_isolation') <> 'read committed' THEN a.replacers END AS replacers
 		FROM (SELECT coalesce(pg_partition_root(relation)::oid, relation) AS oid, bool_or(mode = 'AccessExclusiveLock') AS exclusive
 			FROM pg_locks WHERE pid = pg_backend_pid() AND locktype = 'relation' AND relation` + userObject + ` GROUP BY 1) l
 		LEFT JOIN pg_class c ON c.oid = l.oid,
@@ -84,7 +88,7 @@ func queryCatalog(ctx context.Context, tx transaction) (*catalog, error) {
 	if err != nil {
 		return nil, err
 	}
-	c := &catalog{readAt: all.At, relations: make(map[oid]definition), newestFunction: all.NewestFunction}
+	c := &catalog{readAt: all.At, relations: make(map[oid]definition), newestFunction: all.NewestFunction, laterSessions: new(sync.Map)}
 	for _, r := range all.Relations {
 		c.relations[r.OID] = r.definition
 	}
@@ -92,8 +96,8 @@ func queryCatalog(ctx context.Context, tx transaction) (*catalog, error) {
 }
 
 // queryLocked reads the types of the relations that tx has locked.
-func queryLocked(ctx context.Context, tx transaction, known *catalog) (reading, error) {
-	return scanJSON[reading](tx.queryRow(ctx, lockedStatement, int64(known.newestFunction)))
+func queryLocked(ctx context.Context, tx transaction) (reading, error) {
+	return scanJSON[reading](tx.queryRow(ctx, lockedStatement))
 }
 
 // updatedBy returns nil if the locked relations match c. The result keeps what the transaction has seen, and is no new
@@ -109,7 +113,7 @@ func (c *catalog) updatedBy(locked reading) *catalog {
 	if len(changes) == 0 && locked.NewestFunction <= c.newestFunction {
 		return nil
 	}
-	next := &catalog{readAt: locked.At, relations: maps.Clone(c.relations), newestFunction: max(c.newestFunction, locked.NewestFunction)}
+	next := &catalog{readAt: locked.At, relations: maps.Clone(c.relations), newestFunction: max(c.newestFunction, locked.NewestFunction), laterSessions: new(sync.Map)}
 	maps.Copy(next.relations, changes)
 	return next
 }
@@ -119,7 +123,7 @@ func (c *catalog) hasTypesOf(other *catalog) bool {
 }
 
 // notAfter returns a copy whose time is not after now. If the clock has gone back, as at a failover, every new
-// statement would otherwise count as old.
+// session would otherwise count as old.
 func (c *catalog) notAfter(now time.Time) *catalog {
 	next := *c
 	if now.Before(c.readAt) {

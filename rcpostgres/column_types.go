@@ -18,8 +18,7 @@ import (
 // driver cannot be made to do so. So the sink remembers one reading of the catalog, and keeps these rules:
 //
 //   - No connection is older than that reading. Whoever replaces it first retires the pool's connections.
-//   - No session has an older statement, which storeRow checks. PgBouncer keeps a session's statements for
-//     later clients, and the application may have used a connection while the others were retired.
+//   - No session on the server is older either. PgBouncer keeps a session, and gives its statements to later clients.
 //   - A transaction commits only if each table that it has locked still matches. Those locks keep it so until the COMMIT.
 //   - A record is given up only if the whole catalog still matches. A failed transaction has no locks to go by.
 
@@ -32,7 +31,7 @@ type oldTypesError struct {
 // Reasons of an oldTypesError.
 const (
 	schemaChanged = "the schema has changed"
-	oldStatements = "the session has statements from before the sink last read the schema"
+	oldSession    = "its session began before the sink last read the schema"
 	notChecked    = "the types could not be checked before the COMMIT; if this repeats, close all rows in Apply and Reject"
 )
 
@@ -48,7 +47,14 @@ func hasOldTypes(err error) bool {
 // knownCatalog is the reading that a sink's connections agree with. It is safe for concurrent use.
 type knownCatalog struct {
 	mu      sync.Mutex
-	current *catalog // nil before the first write
+	current *catalog // nil until the next write reads one
+}
+
+// forget follows a commit by Apply, which has come before the check. Only new statements keep the next one right.
+func (k *knownCatalog) forget() {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	k.current = nil
 }
 
 func (k *knownCatalog) load() *catalog {
@@ -77,7 +83,7 @@ type typeCheck struct {
 	catalog *catalog
 	// firstRenewal is when a transaction first ended with an oldTypesError.
 	firstRenewal time.Time
-	// oldSessions has the PIDs of the sessions that had old statements.
+	// oldSessions has the PIDs of the sessions that were too old.
 	oldSessions []int32
 	// rereads counts the failures after which the catalog had changed.
 	rereads int
@@ -88,14 +94,15 @@ type typeCheck struct {
 
 // loadCatalog precedes each of a write's transactions.
 func (w *batchWrite) loadCatalog(ctx context.Context) error {
-	if w.types.catalog = w.known.load(); w.types.catalog != nil {
-		return nil
+	for {
+		w.types.catalog = w.known.load()
+		if w.types.catalog != nil {
+			return nil
+		}
+		if err := w.renew(ctx, &oldTypesError{reason: oldSession}); err != nil {
+			return err
+		}
 	}
-	if err := w.renew(ctx, &oldTypesError{reason: oldStatements}); err != nil {
-		return err
-	}
-	w.types.catalog = w.known.load()
-	return nil
 }
 
 func (s *Sink) readCatalog(ctx context.Context) (c *catalog, err error) {
@@ -120,8 +127,8 @@ func (w *batchWrite) renew(ctx context.Context, old *oldTypesError) (err error) 
 	ctx, cancel := context.WithTimeout(ctx, w.timeout)
 	defer cancel()
 	replaced, err := w.known.replace(ctx, w.db, w.types.catalog, next)
-	// Old statements are usual at a start.
-	if replaced && old.reason != oldStatements && w.status.isDue(&w.status.renewalLoggedAt, 10*time.Second) {
+	// Old sessions are usual at a start.
+	if replaced && old.reason != oldSession && w.status.isDue(&w.status.renewalLoggedAt, 10*time.Second) {
 		w.warn("opening new database connections", "reason", old.reason)
 	}
 	return err
@@ -169,21 +176,31 @@ func isOfDatabase(err error) bool {
 	return sqlState(err) != "" || slices.ContainsFunc(texts, func(text string) bool { return strings.Contains(err.Error(), text) })
 }
 
-// leaveOldSession returns the error for a session with old statements. transact then closes the connection inside its
-// transaction, at which PgBouncer ends the session.
-func (t *typeCheck) leaveOldSession(ctx context.Context, tx transaction) error {
-	var pid int32
-	var now time.Time
-	if err := tx.queryRow(ctx, "SELECT pg_backend_pid(), clock_timestamp()").Scan(&pid, &now); err != nil {
+// checkSession precedes Apply and Reject. At its error, transact closes the connection inside the transaction, and
+// PgBouncer then ends the session.
+func (t *typeCheck) checkSession(ctx context.Context, tx transaction, pid int32) error {
+	if _, ok := t.catalog.laterSessions.Load(pid); ok {
+		return nil
+	}
+	// After a SET ROLE, the session's start is hidden.
+	const query = `SELECT clock_timestamp(), coalesce((SELECT backend_start FROM pg_stat_get_activity(pg_backend_pid())),
+		(SELECT min(prepare_time) FROM pg_prepared_statements), clock_timestamp())`
+	var now, began time.Time
+	if err := tx.queryRow(ctx, query).Scan(&now, &began); err != nil {
 		return err
 	}
+	if !began.Before(t.catalog.readAt) {
+		t.catalog.laterSessions.Store(pid, true)
+		return nil
+	}
+
 	if slices.Contains(t.oldSessions, pid) {
 		// Another pooler may only roll back, and lend the session again. This is not the first choice, because it logs a FATAL.
 		_ = tx.queryRow(ctx, "SELECT pg_terminate_backend(pg_backend_pid())").Scan(new(bool)) // it fails by ending the session
 	}
 	t.oldSessions = append(t.oldSessions, pid)
 	// Other connections may have learned their types from this session, so they are retired too.
-	return &oldTypesError{reason: oldStatements, next: t.catalog.notAfter(now)}
+	return &oldTypesError{reason: oldSession, next: t.catalog.notAfter(now)}
 }
 
 // beforeCommit follows a call of Apply or Reject that has succeeded.
@@ -191,9 +208,13 @@ func (t *typeCheck) beforeCommit(ctx context.Context, tx transaction) error {
 	if t.waived {
 		return nil
 	}
-	locked, err := queryLocked(ctx, tx, t.catalog)
+	locked, err := queryLocked(ctx, tx)
 	switch {
 	case err == nil:
+		if !t.firstRenewal.IsZero() {
+			// The statements are new, and a stream of other new functions must not undo every retry.
+			locked.NewestFunction = t.catalog.newestFunction
+		}
 		if next := t.catalog.updatedBy(locked); next != nil {
 			return &oldTypesError{reason: schemaChanged, next: next}
 		}

@@ -41,6 +41,9 @@ func TestColumnTypes(t *testing.T) {
 			"constant migrations": testBadRecordBesideConstantMigrations,
 			"other connections":   testOtherConnectionsAreRetired,
 			"no new connection":   testBadRecordNeedsNoNewConnection,
+			"own commit":          testApplyCommitsItself,
+			"new functions":       testWriteBesideNewFunctions,
+			"concurrent TRUNCATE": testConcurrentTruncateIsNoMigration,
 			"clock":               testClockHasGoneBack,
 		} {
 			t.Run(driver+" "+name, func(t *testing.T) { test(t, server, driver) })
@@ -48,6 +51,8 @@ func TestColumnTypes(t *testing.T) {
 	}
 	for name, test := range map[string]func(*testing.T, *servicetest.Postgres){
 		"open rows":       testOpenRowsHideNoMigration,
+		"shared pool":     testApplicationHoldsAnOldConnection,
+		"other role":      testOldSessionAfterSetRole,
 		"kept session":    testPoolerKeepsItsSession,
 		"hook statements": testHookStatementsArePreparedAgain,
 		"error texts":     testErrorTextsOfTheDrivers,
@@ -172,7 +177,7 @@ func testNoNeedlessRenewal(t *testing.T, server *servicetest.Postgres, driver st
 			"CREATE OR REPLACE FUNCTION pg_temp.values() RETURNS int AS 'SELECT 1' LANGUAGE sql", "TRUNCATE s.staged", insertValue)
 		for i := range 3 {
 			server.Exec(fmt.Sprintf(`CREATE TABLE s.p%d PARTITION OF s.t FOR VALUES FROM (%[1]d) TO (%[1]d + 1); CREATE INDEX ON s.t (id); ANALYZE s.t;
-				ALTER TABLE s.other ADD c%[1]d int; CREATE FUNCTION s.unused%[1]d() RETURNS int AS 'SELECT 1' LANGUAGE sql`, i))
+				ALTER TABLE s.other ADD c%[1]d int`, i))
 			w.put(float64(i))
 		}
 		require.Equal(t, 3, w.calls, level)
@@ -238,10 +243,77 @@ func testBadRecordNeedsNoNewConnection(t *testing.T, server *servicetest.Postgre
 	require.Equal(t, "1", server.Exec("SELECT count(DISTINCT id) FROM payments"))
 }
 
+func testApplyCommitsItself(t *testing.T, server *servicetest.Postgres, driver string) {
+	server.Exec(emptySchema + intTable)
+	w := newValueWriter(t, server, service{settings: []string{driver}}, insertValue, callCommit)
+	w.put(1)
+	server.Exec(toNumeric)
+	w.put(19.99)
+	require.Equal(t, "19.99", server.Exec("SELECT max(v) FROM s.t"))
+}
+
+func testWriteBesideNewFunctions(t *testing.T, server *servicetest.Postgres, driver string) {
+	server.Exec(emptySchema)
+	calls := 0
+	w := newWriter(t, server, service{settings: []string{driver}, apply: func(execFunc, []*kgo.Record) error {
+		calls++
+		server.Exec(fmt.Sprintf("CREATE FUNCTION s.f%d() RETURNS int AS 'SELECT 1' LANGUAGE sql", calls))
+		return nil
+	}}, 0)
+	require.NoError(t, w.attempt(t.Context()))
+	require.Equal(t, 2, calls)
+}
+
+func testConcurrentTruncateIsNoMigration(t *testing.T, server *servicetest.Postgres, driver string) {
+	server.Exec(emptySchema + intTable)
+	calls := 0
+	w := newWriter(t, server, service{settings: []string{driver}, level: sql.LevelRepeatableRead, apply: func(exec execFunc, _ []*kgo.Record) error {
+		calls++
+		server.Exec("TRUNCATE s.t")
+		return exec("TRUNCATE s.t")
+	}}, 0)
+	require.NoError(t, w.attempt(t.Context()))
+	require.Equal(t, 1, calls)
+}
+
+// Behind a pooler, such a connection can get a new session.
+func testApplicationHoldsAnOldConnection(t *testing.T, server *servicetest.Postgres) {
+	server.Exec(emptySchema + intTable)
+	w := newValueWriter(t, server, service{settings: []string{withSQL}}, insertValue)
+	w.put(1)
+	held, err := w.db.(*sqlDatabase).db.Conn(t.Context())
+	require.NoError(t, err)
+	var pid int32
+	require.NoError(t, held.QueryRowContext(t.Context(), "SELECT pg_backend_pid()").Scan(&pid))
+	server.Exec(toNumeric)
+	w.put(19.99)
+
+	w.known.current.laterSessions.Store(pid, true)
+	require.NoError(t, held.Close())
+	w.put(19.99)
+	require.Equal(t, "2", server.Exec("SELECT count(*) FROM s.t WHERE v = 19.99"))
+}
+
+func testOldSessionAfterSetRole(t *testing.T, server *servicetest.Postgres) {
+	server.Exec(emptySchema + intTable + "CREATE ROLE writer IN ROLE pg_read_all_data, pg_write_all_data")
+	config := poolConfig(t, servicetest.URL(server)+" role=writer")
+	w := newWriterWith(t, server, config, service{settings: []string{withSQL}, apply: func(exec execFunc, _ []*kgo.Record) error { return exec(insertValue, 19.99) }}, 0, 1)
+	held, err := w.db.(*sqlDatabase).db.Conn(t.Context())
+	require.NoError(t, err)
+	_, err = held.ExecContext(t.Context(), insertValue, 1)
+	require.NoError(t, err)
+	server.Exec(toNumeric)
+	require.NoError(t, w.write(t.Context(), w.rest[:1]))
+	require.NoError(t, held.Close())
+	require.NoError(t, w.write(t.Context(), w.rest[1:]))
+	require.Equal(t, "2", server.Exec("SELECT count(*) FROM s.t WHERE v = 19.99"))
+}
+
 func testClockHasGoneBack(t *testing.T, server *servicetest.Postgres, driver string) {
 	w := newValueWriter(t, server, service{settings: []string{driver}})
 	w.put(1)
 	w.known.current.readAt = w.known.current.readAt.Add(time.Hour)
+	w.known.current.laterSessions.Clear()
 	w.put(1)
 }
 

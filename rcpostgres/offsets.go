@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
-	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 )
@@ -66,14 +65,13 @@ func (s *Sink) lockRow(ctx context.Context, tx transaction, p partition) (row, e
 	return r, err
 }
 
-// storeRow follows lockRow, and precedes the application's statements. To spare a round trip, it also reports whether the
-// session has a statement from before typesReadAt.
-func (s *Sink) storeRow(ctx context.Context, tx transaction, r row, restoreLockWait bool, typesReadAt time.Time) (txID int64, oldSession bool, err error) {
+// storeRow follows lockRow, and precedes the application's statements. pid is the session's, which a pooler hides from the driver.
+func (s *Sink) storeRow(ctx context.Context, tx transaction, r row, restoreLockWait bool) (txID int64, pid int32, err error) {
 	const store = insertRow + `($1, $2, $3, $4, $5, $6)` + onConflict +
 		`next_offset = excluded.next_offset, leader_epoch = excluded.leader_epoch, topic_id = excluded.topic_id
-		RETURNING txid_current(), EXISTS (SELECT FROM pg_prepared_statements WHERE prepare_time < $8), CASE WHEN $7 THEN ` + restoreLockTimeout + ` ELSE '' END`
-	err = tx.queryRow(ctx, store, s.group, r.Topic, r.ID, r.Next, r.Epoch, r.TopicID, restoreLockWait, typesReadAt).Scan(&txID, &oldSession, new(string))
-	return txID, oldSession, err
+		RETURNING txid_current(), pg_backend_pid(), CASE WHEN $7 THEN ` + restoreLockTimeout + ` ELSE '' END`
+	err = tx.queryRow(ctx, store, s.group, r.Topic, r.ID, r.Next, r.Epoch, r.TopicID, restoreLockWait).Scan(&txID, &pid, new(string))
+	return txID, pid, err
 }
 
 // advance moves a row over offsets that have no records, if it is still between From and Next. A missing row counts as 0.

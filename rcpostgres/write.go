@@ -266,12 +266,12 @@ func (w *batchWrite) pass(ctx context.Context, n int, store func(context.Context
 		last := w.rest[n-1]
 		w.waitsBriefly = !w.mayWaitForLocks()
 		// The offset goes first, so that not even a commit inside Apply can store results without it.
-		txID, oldSession, err := w.storeRow(ctx, tx, row{w.a.partition, last.Offset + 1, last.LeaderEpoch, w.a.topicID}, !w.waitsBriefly, w.types.catalog.readAt)
+		txID, pid, err := w.storeRow(ctx, tx, row{w.a.partition, last.Offset + 1, last.LeaderEpoch, w.a.topicID}, !w.waitsBriefly)
 		if err != nil {
 			return err
 		}
-		if oldSession {
-			return w.types.leaveOldSession(ctx, tx)
+		if err := w.types.checkSession(ctx, tx, pid); err != nil {
+			return err
 		}
 		if err := tx.prepareHookStatements(ctx); err != nil {
 			return fmt.Errorf("preparing a statement of the pool's hook: %w", err)
@@ -303,8 +303,11 @@ func (w *batchWrite) pass(ctx context.Context, n int, store func(context.Context
 	w.a.sizer.passed(n, time.Since(began) < w.timeout/4)
 	w.a.adviceAt = time.Time{}
 	w.a.overloadedAlone = false
-	w.types = typeCheck{}
 	w.rest = w.rest[n:]
+	if c != nil && c.state == txCommitted {
+		w.known.forget()
+	}
+	w.types = typeCheck{}
 	return nil
 }
 
