@@ -145,7 +145,8 @@ func TestRealMixedGroup(t *testing.T) {
 	const partitions = 6
 	c := kafkatest.Secured(t, kafkatest.Config{Control: true}).Cluster
 	g := newMixedGroup(t, c, partitions)
-	load := c.StartLoad(t, kafkatest.LoadConfig{Topic: g.topic, Partitions: partitions, Transactional: 2, Plain: 1, Padding: 10, Seed: testseed.Add(t, 1)})
+	config := kafkatest.LoadConfig{Topic: g.topic, Partitions: partitions, Transactional: 2, Plain: 1, Padding: 10, Seed: testseed.Add(t, 1)}
+	load := c.StartLoad(t, config)
 	balancer := kafka.RangeGroupBalancer{}
 	settle := func(leader string) {
 		t.Helper()
@@ -162,7 +163,10 @@ func TestRealMixedGroup(t *testing.T) {
 	g.join("old-2", oldReader, balancer, kafka.ReadCommitted)
 	g.join("new-2", newReader, balancer, kafka.ReadUncommitted) // the level has no effect
 	settle("new-1")
+	// A transaction that ends while the only broker restarts can lose its marker (KAFKA-20734), and hold its partitions.
+	load.Stop(t)
 	c.Restart(t, c.Local().Nodes()[0])
+	load = c.StartLoad(t, config)
 	g.waitProgress()
 	g.leave("new-1")
 	g.waitProgress()
