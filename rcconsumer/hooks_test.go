@@ -84,7 +84,6 @@ func TestWithHooksRejectsNonHook(t *testing.T) {
 	} {
 		_, err := rcconsumer.New(rcconsumer.WithHooks(hooks...))
 		require.ErrorContains(t, err, "WithHooks: rcconsumer_test.notAHook implements no hook")
-		require.ErrorContains(t, rcconsumer.CheckKgoOptions(rcconsumer.WithHooks(hooks...)), "rcconsumer_test.notAHook")
 	}
 	_, err := rcconsumer.New(rcconsumer.WithHooks(nil))
 	require.ErrorContains(t, err, "<nil> implements no hook")

@@ -1,10 +1,7 @@
 package rcconsumer
 
 import (
-	"errors"
-	"fmt"
 	"slices"
-	"strings"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
@@ -148,34 +145,4 @@ func (o *Options) OptValue(opt any) any {
 		}
 		return o.cfg.optionSource.OptValue(name)
 	}
-}
-
-// CheckKgoOptions checks that opts are safe to pass to kgo.NewClient. It returns
-// an error that lists the options of this package, which kgo would silently
-// ignore. [ReadUncommitted] and kgo hooks in [WithHooks] work with kgo and are
-// accepted.
-func CheckKgoOptions(opts ...kgo.Opt) error {
-	var names []string
-	for _, opt := range opts {
-		switch own := opt.(type) {
-		case option:
-			if err := own.apply(new(ownOptions)); err != nil {
-				return err
-			}
-			if own.name != "WithHooks" {
-				names = append(names, own.name)
-			}
-			for _, h := range own.hooks {
-				if isHook(h) {
-					names = append(names, fmt.Sprintf("%s(%T)", own.name, h))
-				}
-			}
-		case groupOption:
-			names = append(names, own.name)
-		}
-	}
-	if len(names) == 0 {
-		return nil
-	}
-	return errors.New("these options require a Consumer and are ignored by kgo.Client: " + strings.Join(names, ", "))
 }

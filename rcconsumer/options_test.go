@@ -302,25 +302,6 @@ func TestOptValueOfUnsetCallbackIsTypedNil(t *testing.T) {
 	}
 }
 
-func TestCheckKgoOptionsListsIgnoredOptions(t *testing.T) {
-	require.NoError(t, rcconsumer.CheckKgoOptions())
-	require.NoError(t, rcconsumer.CheckKgoOptions(
-		kgo.ConsumerGroup("g"), rcconsumer.ReadUncommitted(), rcconsumer.WithHooks(), rcconsumer.WithHooks(&rctest.CountingHook{}, []kgo.Hook{&rctest.CountingHook{}}),
-	))
-	err := rcconsumer.CheckKgoOptions(
-		kgo.ConsumerGroup("g"), rcconsumer.BufferBytes(1), rcconsumer.ReturnOnProgress(), rcconsumer.WithHooks(&rctest.CountingHook{}, &rctest.ResetHook{}, &bothHooks{}),
-		rcconsumer.WithSlog(nil), rcconsumer.OnAnomalyDo(rcconsumer.AnomalyFail), rcconsumer.CommitThroughMarkers(false),
-		rcconsumer.StableOffsetInterval(time.Second), rcconsumer.MaxPollInterval(time.Minute), rcconsumer.BlockedAfter(time.Minute),
-		rcconsumer.OnPartitionsAssigned(nil), rcconsumer.OnPartitionsRevoked(nil), rcconsumer.OnPartitionsLost(nil),
-		rcconsumer.OnPartitionsCallbackBlocked(nil), rcconsumer.OnOffsetsFetched(nil), rcconsumer.AutoCommitCallback(nil),
-	)
-	require.EqualError(t, err, "these options require a Consumer and are ignored by kgo.Client: BufferBytes, ReturnOnProgress, "+
-		"WithHooks(*rctest.ResetHook), WithHooks(*rcconsumer_test.bothHooks), WithSlog, OnAnomalyDo, "+
-		"CommitThroughMarkers, StableOffsetInterval, MaxPollInterval, BlockedAfter, OnPartitionsAssigned, "+
-		"OnPartitionsRevoked, OnPartitionsLost, OnPartitionsCallbackBlocked, OnOffsetsFetched, AutoCommitCallback")
-	require.ErrorContains(t, rcconsumer.CheckKgoOptions(rcconsumer.BufferBytes(0)), "at least 1", "an invalid value is reported first")
-}
-
 // This test fails if an option is added without OptValues support.
 func TestOptValuesCoversEveryOption(t *testing.T) {
 	c, err := rcconsumer.New(kgo.SeedBrokers("127.0.0.1:1"))
