@@ -19,6 +19,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"net"
 	"os"
 	"path/filepath"
@@ -254,7 +255,7 @@ func (c *Cluster) open(ctx context.Context) (err error) {
 // createNodes assigns ports to the nodes and writes their directories and config
 // files.
 func (c *Cluster) createNodes(listeners int) error {
-	names := sortedKeys(c.config.Listeners)
+	names := slices.Sorted(maps.Keys(c.config.Listeners))
 	for i := range c.config.Nodes {
 		ports := c.ports.ports[i*listeners : (i+1)*listeners]
 		n := newNode(c, i, ports[0], ports[1])
@@ -337,15 +338,6 @@ func withStartTimeout(ctx context.Context) (context.Context, context.CancelFunc)
 // logf writes a progress line and ignores write errors.
 func logf(log io.Writer, format string, args ...any) {
 	_, _ = fmt.Fprintf(log, format+"\n", args...)
-}
-
-func sortedKeys(m map[string]string) []string {
-	keys := make([]string, 0, len(m))
-	for k := range m {
-		keys = append(keys, k)
-	}
-	slices.Sort(keys)
-	return keys
 }
 
 func (c *Cluster) path(elem ...string) string {

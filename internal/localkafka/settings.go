@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"maps"
 	"os"
+	"slices"
 	"strconv"
 	"strings"
 )
@@ -66,7 +67,7 @@ func (n *Node) settings() map[string]string {
 func (n *Node) membershipSettings() map[string]string {
 	advertised := []string{clientListener + "://" + n.Addr()}
 	protocols := []string{clientListener + ":PLAINTEXT", controllerListener + ":PLAINTEXT"}
-	for _, name := range sortedKeys(n.cluster.config.Listeners) {
+	for _, name := range slices.Sorted(maps.Keys(n.cluster.config.Listeners)) {
 		advertised = append(advertised, name+"://"+n.listenerAddrs[name])
 		protocols = append(protocols, name+":"+n.cluster.config.Listeners[name])
 	}
@@ -113,7 +114,7 @@ func (n *Node) writeFiles() error {
 
 func writeProperties(file string, settings map[string]string) error {
 	var b strings.Builder
-	for _, key := range sortedKeys(settings) {
+	for _, key := range slices.Sorted(maps.Keys(settings)) {
 		fmt.Fprintf(&b, "%s=%s\n", key, escapeProperty(settings[key]))
 	}
 	return os.WriteFile(file, []byte(b.String()), 0o600)
