@@ -131,7 +131,7 @@ func BenchmarkQuietPartitions(b *testing.B) {
 			slices.Sort(delays)
 			b.ReportMetric(delays[len(delays)/2].Seconds(), "s-median")
 			b.ReportMetric(delays[len(delays)*99/100].Seconds(), "s-p99")
-			b.ReportMetric(1000*sink.HandlerStats().Seconds/float64(sink.HandlerStats().Calls), "ms/transaction")
+			b.ReportMetric(1000*sink.Stats().Seconds/float64(sink.Stats().Calls), "ms/transaction")
 		})
 	}
 }

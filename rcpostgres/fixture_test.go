@@ -22,7 +22,7 @@ const (
 	sessionTimeout = 6 * time.Second
 )
 
-// releasedSchema is the table as the first release with it has created it.
+// releasedSchema is the stored format, as commit 7046a200 created it.
 const releasedSchema = `CREATE TABLE kafka_offsets (
 	group_id text, topic text, partition integer, PRIMARY KEY (group_id, topic, partition),
 	next_offset bigint NOT NULL DEFAULT 0, leader_epoch integer NOT NULL DEFAULT -1, topic_id text NOT NULL DEFAULT '');`

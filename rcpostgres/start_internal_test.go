@@ -8,6 +8,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"example.com/readcommitted/rcconsumer"
+	"example.com/readcommitted/rcworker"
 )
 
 func TestScoutLogsOnlyToTheApplicationsLogger(t *testing.T) {
@@ -24,4 +25,11 @@ func TestScoutLogsOnlyToTheApplicationsLogger(t *testing.T) {
 		require.NotNil(t, logger, "without one, it would use slog.Default")
 		require.Equal(t, want, logger.Level())
 	}
+}
+
+func TestCountersOutlastAWorker(t *testing.T) {
+	earlier := rcworker.Stats{Failures: 1, Calls: 3, Seconds: 1.5}
+	s := &Sink{status: status{stats: earlier}}
+	s.status.retireWorker()
+	require.Equal(t, earlier, s.Stats())
 }

@@ -39,9 +39,8 @@ type status struct {
 	earlyEnds error
 
 	// These add up the earlier workers.
-	metrics  rcconsumer.Metrics
-	handler  rcworker.HandlerStats
-	failures int64
+	metrics rcconsumer.Metrics
+	stats   rcworker.Stats
 }
 
 func (st *status) setScout(c *rcconsumer.Consumer) {
@@ -60,8 +59,7 @@ func (st *status) retireWorker() {
 	st.mu.Lock()
 	defer st.mu.Unlock()
 	st.metrics = st.metricsLocked()
-	st.handler = st.handlerStatsLocked()
-	st.failures = st.statsLocked().Failures
+	st.stats = st.statsLocked()
 	st.worker = nil
 	st.since = time.Now()
 }
@@ -140,18 +138,11 @@ func (st *status) statsLocked() (stats rcworker.Stats) {
 	if st.worker != nil {
 		stats = st.worker.Stats()
 	}
-	stats.Failures += st.failures - stats.Accepted // the worker counts the records of acceptStored as failures
+	stats.Failures += st.stats.Failures - stats.Accepted // the worker counts the records of acceptStored as failures
+	stats.Calls += st.stats.Calls
+	stats.Seconds += st.stats.Seconds
 	stats.Handled = st.handled.Load()
 	stats.Accepted = st.rejected.Load()
-	return stats
-}
-
-func (st *status) handlerStatsLocked() (stats rcworker.HandlerStats) {
-	if st.worker != nil {
-		stats = st.worker.HandlerStats()
-	}
-	stats.Calls += st.handler.Calls
-	stats.Seconds += st.handler.Seconds
 	return stats
 }
 
@@ -208,17 +199,11 @@ func (s *Sink) Metrics() rcconsumer.Metrics {
 }
 
 // Stats is like [rcworker.Worker.Stats]. Handled counts the records of Apply's commits, and Accepted those of Reject.
+// A call is an attempt to write one batch.
 func (s *Sink) Stats() rcworker.Stats {
 	s.status.mu.Lock()
 	defer s.status.mu.Unlock()
 	return s.status.statsLocked()
-}
-
-// HandlerStats is like [rcworker.Worker.HandlerStats]. A call is an attempt to write one batch.
-func (s *Sink) HandlerStats() rcworker.HandlerStats {
-	s.status.mu.Lock()
-	defer s.status.mu.Unlock()
-	return s.status.handlerStatsLocked()
 }
 
 // Buffered returns the amount of data that is fetched and not yet polled.

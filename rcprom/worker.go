@@ -15,7 +15,7 @@ func NewWorkerCollector(worker *rcworker.Worker, opts ...Option) prometheus.Coll
 	if worker == nil {
 		return NewCollector(nil)
 	}
-	return workerCollector{newCollector(consumerSource{worker.Consumer()}, append(consumerMetrics(), workerMetrics()...), opts), worker}
+	return workerCollector{newCollector(consumerSource{worker.Consumer()}, append(consumerMetrics(), workerMetrics()...), opts), worker.Stats}
 }
 
 // Sink has the methods of *rcpostgres.Sink that a collector needs, so that this module does not depend on a database driver.
@@ -24,7 +24,6 @@ type Sink interface {
 	Health() rcconsumer.Health
 	Buffered() (records, bytes int64)
 	Stats() rcworker.Stats
-	HandlerStats() rcworker.HandlerStats
 }
 
 // NewSinkCollector is like [NewWorkerCollector] for a sink. Its series outlast the restarts of the sink's worker.
@@ -33,27 +32,23 @@ func NewSinkCollector(sink Sink, opts ...Option) prometheus.Collector {
 	if sink == nil {
 		return NewCollector(nil)
 	}
-	return workerCollector{newCollector(sink, append(consumerMetrics(), workerMetrics()...), opts), sink}
+	return workerCollector{newCollector(sink, append(consumerMetrics(), workerMetrics()...), opts), sink.Stats}
 }
 
 type workerCollector struct {
 	*collector
-	worker interface {
-		Stats() rcworker.Stats
-		HandlerStats() rcworker.HandlerStats
-	}
+	stats func() rcworker.Stats
 }
 
 func (c workerCollector) Collect(ch chan<- prometheus.Metric) {
 	c.collector.Collect(ch)
-	s, stats := scrape{descs: c.descs, ch: ch}, c.worker.Stats()
+	s, stats := scrape{descs: c.descs, ch: ch}, c.stats()
 	s.send(workerRecords, float64(stats.Handled), "handled")
 	s.send(workerRecords, float64(stats.Accepted), "accepted")
 	s.send(workerRecords, float64(stats.DeadLettered), "dead_lettered")
 	s.send(workerFailures, float64(stats.Failures))
-	handler := c.worker.HandlerStats()
-	s.send(workerCalls, float64(handler.Calls))
-	s.send(workerSeconds, handler.Seconds)
+	s.send(workerCalls, float64(stats.Calls))
+	s.send(workerSeconds, stats.Seconds)
 	s.send(workerRunning, float64(stats.Running))
 	s.send(workerUnfinished, float64(stats.Unfinished.Records))
 

@@ -52,7 +52,7 @@ func TestEachBadRowCostsAtMostOneCall(t *testing.T) {
 				})
 				f.awaitCommit(0, 20_000)
 				require.LessOrEqual(t, calls.Load(), most)
-				require.Equal(t, rcworker.Stats{Handled: 19_980, DeadLettered: 20, Failures: 20}, m.Stats())
+				require.Equal(t, rcworker.Stats{Handled: 19_980, DeadLettered: 20, Failures: 20}, m.recordStats())
 				dead := readAll(t, f.Cluster, deadTopic)
 				require.Len(t, dead, 20)
 				for i, letter := range dead {

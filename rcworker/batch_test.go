@@ -208,7 +208,7 @@ func TestDrainTimeoutOfOnePartitionDoesNotFailTheRestOfItsBatch(t *testing.T) {
 		f.start(cfg)
 		f.awaitCommit(0, 1)
 		f.awaitCommit(1, 1)
-		require.Equal(t, rcworker.Stats{Handled: 1}, first.Stats())
+		require.Equal(t, rcworker.Stats{Handled: 1}, first.recordStats())
 		require.Contains(t, first.log.String(), rcworker.ErrDrainTimeout.Error())
 	})
 }

@@ -105,7 +105,7 @@ func TestDeadLetterHasTheRecordAndItsOrigin(t *testing.T) {
 			return errors.New("bad" + strings.Repeat("é", 5000))
 		}})
 		f.awaitCommit(0, 2)
-		require.Equal(t, rcworker.Stats{Handled: 1, Failures: 3, DeadLettered: 1}, m.Stats())
+		require.Equal(t, rcworker.Stats{Handled: 1, Failures: 3, DeadLettered: 1}, m.recordStats())
 		require.Contains(t, m.log.String(), `dead-letter topic" topic=orders partition=0 offset=1 attempts=3`)
 
 		dead := readAll(t, f.Cluster, deadTopic)[0]
@@ -200,7 +200,7 @@ func TestPermanentFailuresDoNotSlowTheirPartition(t *testing.T) {
 		}}, kgo.ConsumeTopics(topic, otherTopic))
 		f.await("a failure", func() bool { return m.Stats().Failures > 0 })
 		time.Sleep(4 * time.Second)
-		require.Equal(t, rcworker.Stats{Failures: 3000, DeadLettered: 3000}, m.Stats())
+		require.Equal(t, rcworker.Stats{Failures: 3000, DeadLettered: 3000}, m.recordStats())
 		require.Less(t, strings.Count(m.log.String(), "\n"), 6)
 	})
 }

@@ -117,6 +117,14 @@ type member struct {
 	wait   func() error // returns the result of Run
 }
 
+// recordStats omits the calls, whose number depends on how the records were batched.
+func (m *member) recordStats() rcworker.Stats {
+	s := m.Stats()
+	s.Calls = 0
+	s.Seconds = 0
+	return s
+}
+
 func (f *fixture) start(cfg rcworker.Config, opts ...kgo.Opt) *member {
 	m := new(member)
 	defaults := []kgo.Opt{

@@ -124,6 +124,6 @@ func TestRealReplaySurvivesKills(t *testing.T) {
 		}
 	}
 	for _, w := range services {
-		require.EqualValues(t, letters, w.HandlerStats().Calls, "no live service gets a record again")
+		require.EqualValues(t, letters, w.Stats().Calls, "no live service gets a record again")
 	}
 }

@@ -10,6 +10,10 @@ type Stats struct {
 	Handled, Accepted, Failures int64
 	// DeadLettered counts the records that were written to [Config.DeadLetterTopic].
 	DeadLettered int64
+	// Calls counts the calls of Handle, HandleBatch or Transform that have returned, with any result.
+	Calls int64
+	// Seconds is their total time. If it grows by about Concurrency each second, the handler is the bottleneck.
+	Seconds float64
 
 	Running    int   // handlers
 	Unfinished Limit // the amount that counts against [Config.MaxUnfinished]
@@ -27,29 +31,14 @@ type Pending struct {
 	Attempts  int           // including a running one
 }
 
-// HandlerStats is the result of [Worker.HandlerStats]. Later versions may add fields.
-type HandlerStats struct {
-	// Calls counts the calls of Handle, HandleBatch or Transform that have returned, with any result.
-	Calls int64
-	// Seconds is their total time. If it grows by about Concurrency each second, the handler is the bottleneck.
-	Seconds float64
-}
-
-// HandlerStats tells a slow handler from a slow fetch. It sends no request.
-func (w *Worker) HandlerStats() HandlerStats {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	return w.counts.handler
-}
-
 type counts struct {
-	handled, accepted, deadLettered, failures int64
-	handler                                   HandlerStats
+	handled, accepted, deadLettered, failures, calls int64
+	seconds                                          float64
 }
 
 func (c *counts) addCall(took time.Duration) {
-	c.handler.Calls++
-	c.handler.Seconds += took.Seconds() // a Duration would overflow within months at a high Concurrency
+	c.calls++
+	c.seconds += took.Seconds() // a Duration would overflow within months at a high Concurrency
 }
 
 func (c *counts) add(o outcome, records int) {
@@ -74,7 +63,7 @@ func (w *Worker) Stats() Stats {
 	defer w.mu.Unlock()
 	s := Stats{
 		Handled: w.counts.handled, Accepted: w.counts.accepted, Failures: w.counts.failures, DeadLettered: w.counts.deadLettered,
-		Running: w.tracker.Running(), Unfinished: Limit(w.tracker.Unfinished()),
+		Calls: w.counts.calls, Seconds: w.counts.seconds, Running: w.tracker.Running(), Unfinished: Limit(w.tracker.Unfinished()),
 	}
 	now := w.now()
 	oldest := w.tracker.Oldest()

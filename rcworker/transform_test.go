@@ -77,7 +77,7 @@ func TestSlowTransformDelaysOnlyItsPartition(t *testing.T) {
 		f.awaitCommit(0, 3)
 		require.Equal(t, "a0 c0 s1 b2", f.output())
 		require.NoError(t, m.stop())
-		require.Equal(t, rcworker.Stats{Handled: 4}, m.Stats())
+		require.Equal(t, rcworker.Stats{Handled: 4}, m.recordStats())
 		require.Empty(t, m.log.String())
 	})
 }

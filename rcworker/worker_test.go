@@ -227,7 +227,7 @@ func TestRetriesHoldUpOnlyTheirKey(t *testing.T) {
 		})
 		f.awaitCommit(0, 6)
 		require.ElementsMatch(t, []int64{4, 5}, j.of(0)[:2])
-		require.Equal(t, rcworker.Stats{Handled: 6, Failures: 6}, m.Stats())
+		require.Equal(t, rcworker.Stats{Handled: 6, Failures: 6}, m.recordStats())
 		require.Contains(t, m.log.String(), `msg="retrying a record" topic=orders partition=0 offset=0 attempts=1`)
 	})
 }
@@ -245,7 +245,7 @@ func TestOnFailureAcceptsOrRejectsARecord(t *testing.T) {
 		require.ErrorIs(t, m.wait(), errFull)
 		require.ErrorIs(t, m.wait(), errHandler)
 		require.EqualValues(t, 2, f.committed(0))
-		require.Equal(t, rcworker.Stats{Handled: 1, Accepted: 1, Failures: 6}, m.Stats())
+		require.Equal(t, rcworker.Stats{Handled: 1, Accepted: 1, Failures: 6}, m.recordStats())
 	})
 }
 
@@ -677,6 +677,6 @@ func TestHandlerTimeExcludesBackoffsAndOnFailure(t *testing.T) {
 			OnFailure: func(ctx context.Context, _ *rcworker.HandlerError) error { return work(ctx, 10*time.Second) },
 		})
 		f.awaitCommit(0, 1)
-		require.Equal(t, rcworker.HandlerStats{Calls: 2, Seconds: 2}, m.HandlerStats())
+		require.Equal(t, rcworker.Stats{Accepted: 1, Failures: 2, Calls: 2, Seconds: 2}, m.Stats())
 	})
 }
