@@ -27,8 +27,8 @@ replace_path() {
 		OLD=$1 NEW=$2 xargs -0 perl -pi -e 's/\Q$ENV{OLD}\E(?![\w~-]|\.\w)/$ENV{NEW}/g'
 }
 
-# Runs the Perl code $1 on the whole text of each page of the manual.
-edit_manual() { perl -0777 -pi -e "$1" README.md docs/*.md; }
+# Runs the Perl code $1 on the whole text of each page of the manual, and of the changelog.
+edit_manual() { perl -0777 -pi -e "$1" README.md CHANGELOG.md docs/*.md; }
 
 # Moves the manual past event $1, which is "renamed" or "released". It deletes each line
 # that ends in <!-- until EVENT -->, and shows the text of each <!-- once EVENT: text -->.

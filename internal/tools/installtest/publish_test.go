@@ -80,8 +80,10 @@ func (c clone) requireRefusal(message, name string, args ...string) {
 
 func TestRenameChangesThePathAndTheManual(t *testing.T) {
 	c := newClone(t)
+	c.commit("CHANGELOG.md", openChangelog+"<!-- once renamed: - Import `"+library+"`. -->\n")
 	c.run("git", "branch", "start")
 	c.run(".ci/rename", newPath)
+	require.Equal(t, openChangelog+"- Import `"+newPath+"`.\n", c.read("CHANGELOG.md"))
 	require.Empty(t, c.run("git", "status", "--porcelain"))
 	require.Empty(t, c.run("gofmt", "-l", "."))
 	left, _ := shell{}.command(t, c.dir, "git", "grep", "-F", "-e", library+"/", "-e", library+" ", "-e", library+`"`).CombinedOutput()
