@@ -44,7 +44,7 @@ const (
 
 func (e skippedEntry) String() string {
 	var subject pkix.RDNSequence
-	if decodeAll(e.subject, &subject) {
+	if _, err := asn1.Unmarshal(e.subject, &subject); err == nil {
 		return fmt.Sprintf("%s (%.200q): %s", e.entry, subject.String(), e.reason)
 	}
 	return e.entry + ": " + e.reason

@@ -151,8 +151,8 @@ func TestCorruptPKCS12(t *testing.T) {
 		require.NoError(t, err)
 		for i := range data {
 			data[i] ^= 0x10
-			if bags, err := parsePKCS12(data, newDecrypter(storePassword)); err == nil {
-				der, _ := bags[0].certificate()
+			if bags, err := ParsePKCS12(data, NewDecrypter(storePassword)); err == nil {
+				der, _ := bags[0].Certificate()
 				require.Equal(t, ca.Leaf.Raw, der, "byte %d", i)
 			}
 			data[i] ^= 0x10
@@ -173,15 +173,15 @@ func TestCorruptMACIsNotTakenForNone(t *testing.T) {
 	pfx.MAC = true
 	data, err = asn1.Marshal(pfx)
 	require.NoError(t, err)
-	_, err = parsePKCS12(data, newDecrypter("any"))
-	require.ErrorIs(t, err, errCorrupt)
+	_, err = ParsePKCS12(data, NewDecrypter("any"))
+	require.ErrorIs(t, err, ErrCorrupt)
 }
 
 func TestPKCS12IterationsAreLimitedInSum(t *testing.T) {
 	data, err := os.ReadFile(storePath("openssl.p12"))
 	require.NoError(t, err)
-	d := newDecrypter(storePassword)
+	d := NewDecrypter(storePassword)
 	d.budget = 3000 // the MAC and the certificates take 2,048 each
-	_, err = parsePKCS12(data, d)
+	_, err = ParsePKCS12(data, d)
 	require.ErrorIs(t, err, errIterations)
 }

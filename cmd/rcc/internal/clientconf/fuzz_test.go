@@ -107,8 +107,8 @@ func FuzzEncryptedKey(f *testing.F) {
 }
 
 // fuzzDecrypter returns a decrypter that rejects slow key derivations.
-func fuzzDecrypter(password string) *decrypter {
-	d := newDecrypter(password)
+func fuzzDecrypter(password string) *Decrypter {
+	d := NewDecrypter(password)
 	d.budget = 10_000
 	return d
 }
@@ -127,13 +127,13 @@ func FuzzPKCS12(f *testing.F) {
 	}
 	f.Fuzz(func(_ *testing.T, data []byte) {
 		d := fuzzDecrypter(storePassword)
-		bags, _ := parsePKCS12(data, d)
+		bags, _ := ParsePKCS12(data, d)
 		var s store
 		for _, bag := range bags {
-			if der, ok := bag.certificate(); ok {
-				s.addCertificate(bag.alias(), der)
-			} else if der, err := bag.key(d); err == nil {
-				s.addKey(bag.alias(), der, nil)
+			if der, ok := bag.Certificate(); ok {
+				s.addCertificate(bag.Alias(), der)
+			} else if der, err := bag.Key(d); err == nil {
+				s.addKey(bag.Alias(), der, nil)
 			}
 		}
 		s.explainEmpty("entry", "")

@@ -4,12 +4,12 @@ import "fmt"
 
 // openJKS reads a JKS store. As in Java, its integrity is not checked if the
 // named password is unset.
-func (l *loader) openJKS(path string, data []byte, passwordName string) ([]jksEntry, *storeError) {
-	entries, signed, digest := parseJKS(data)
+func (l *loader) openJKS(path string, data []byte, passwordName string) ([]JKSEntry, *storeError) {
+	entries, signed, digest := ParseJKS(data)
 	if digest == nil {
 		return nil, &storeError{text: path + ": corrupt JKS store"}
 	}
-	if password := l.value(passwordName); password != "" && !verifyJKS(signed, digest, password) {
+	if password := l.value(passwordName); password != "" && !VerifyJKS(signed, digest, password) {
 		return nil, &storeError{text: fmt.Sprintf("%s: %s is wrong, or the store is corrupt", path, passwordName)}
 	}
 	return entries, nil
@@ -24,8 +24,8 @@ func (l *loader) jksTruststore(path string, data []byte) (store, *storeError) {
 	}
 	var s store
 	for i, entry := range entries {
-		if len(entry.certificates) > 0 {
-			s.addCertificate(entryName(path, string(entry.alias), i), entry.certificates[0])
+		if len(entry.Certificates) > 0 {
+			s.addCertificate(entryName(path, string(entry.Alias), i), entry.Certificates[0])
 		}
 	}
 	if len(s.certificates) == 0 {
@@ -46,16 +46,16 @@ func (l *loader) jksKeystore(path string, data []byte) (store, *storeError) {
 	}
 	var s store
 	for i, entry := range entries {
-		if entry.key == nil {
+		if entry.Key == nil {
 			continue
 		}
-		der, ok := decryptJKSKey(entry.key, password.value)
+		der, ok := DecryptJKSKey(entry.Key, password.value)
 		if !ok { // Java, too, needs one password for all keys
 			return store{}, &storeError{text: fmt.Sprintf("%s: %s does not decrypt the key", path, password.key), hint: "set " + keyPassword + " to the key's password"}
 		}
-		name := entryName(path, string(entry.alias), i)
+		name := entryName(path, string(entry.Alias), i)
 		var chain store
-		for _, certificate := range entry.certificates {
+		for _, certificate := range entry.Certificates {
 			chain.addCertificate(name, certificate)
 		}
 		s.skipped = append(s.skipped, chain.skipped...)

@@ -13,11 +13,11 @@ import (
 
 // The JKS format is decoded here, because keystore-go takes only Latin-1 passwords.
 
-// jksEntry is a trusted certificate, or an encrypted key with its chain.
-type jksEntry struct {
-	alias        []byte
-	key          []byte // nil for a trusted certificate
-	certificates [][]byte
+// JKSEntry is a trusted certificate, or an encrypted key with its chain.
+type JKSEntry struct {
+	Alias        []byte
+	Key          []byte // nil for a trusted certificate
+	Certificates [][]byte
 }
 
 // jksReader reads big-endian fields. After the data has ended, it returns zeros.
@@ -45,9 +45,9 @@ func (r *jksReader) number(size uint64) (n uint64) {
 // sized reads a field whose length precedes it in size bytes.
 func (r *jksReader) sized(size uint64) []byte { return r.take(r.number(size)) }
 
-// parseJKS returns a store's entries in the order of their aliases, and its digest
+// ParseJKS returns a store's entries in the order of their aliases, and its digest
 // with the bytes that it covers. The digest is nil if the store is malformed.
-func parseJKS(data []byte) (entries []jksEntry, signed, digest []byte) {
+func ParseJKS(data []byte) (entries []JKSEntry, signed, digest []byte) {
 	const keyTag, certificateTag = 1, 2
 	r := jksReader{rest: data}
 	r.take(4) // the magic number
@@ -59,22 +59,22 @@ func parseJKS(data []byte) (entries []jksEntry, signed, digest []byte) {
 		if !knownTag || !knownVersion {
 			return nil, nil, nil
 		}
-		entry := jksEntry{alias: r.sized(2)}
+		entry := JKSEntry{Alias: r.sized(2)}
 		chainLength := uint64(1)
 		r.take(8) // the creation time
 		if tag == keyTag {
-			entry.key = r.sized(4)
+			entry.Key = r.sized(4)
 			chainLength = r.number(4)
 		}
 		for ; chainLength > 0 && !r.short; chainLength-- {
 			if version == 2 {
 				r.sized(2) // the certificate's type
 			}
-			entry.certificates = append(entry.certificates, r.sized(4))
+			entry.Certificates = append(entry.Certificates, r.sized(4))
 		}
 		entries = append(entries, entry)
 	}
-	slices.SortStableFunc(entries, func(a, b jksEntry) int { return bytes.Compare(a.alias, b.alias) })
+	slices.SortStableFunc(entries, func(a, b JKSEntry) int { return bytes.Compare(a.Alias, b.Alias) })
 	signed = data[:len(data)-len(r.rest)]
 	return entries, signed, r.take(sha1.Size)
 }
@@ -89,13 +89,14 @@ func jksDigest(password string, data ...[]byte) []byte {
 	return sum[:]
 }
 
-func verifyJKS(signed, digest []byte, password string) bool {
+// VerifyJKS checks the digest from [ParseJKS] with the store's password.
+func VerifyJKS(signed, digest []byte, password string) bool {
 	return bytes.Equal(digest, jksDigest(password, []byte("Mighty Aphrodite"), signed)) // a constant of the format
 }
 
-// decryptJKSKey returns a key in PKCS#8. Its encrypted form is a salt, the key XORed
+// DecryptJKSKey returns a key in PKCS#8. Its encrypted form is a salt, the key XORed
 // with a chain of digests that starts at the salt, and the key's digest.
-func decryptJKSKey(encrypted []byte, password string) ([]byte, bool) {
+func DecryptJKSKey(encrypted []byte, password string) ([]byte, bool) {
 	var info struct {
 		Algorithm pkix.AlgorithmIdentifier
 		Data      []byte

@@ -23,9 +23,10 @@ import (
 // This file implements the password-based encryption that OpenSSL and Java write:
 // PBES2 with PBKDF2 (RFC 8018), and the older schemes of PKCS#12 (RFC 7292).
 
+// The reasons why a key or store does not open.
 var (
-	errWrongPassword     = errors.New("wrong password")
-	errCorrupt           = errors.New("corrupt data")
+	ErrWrongPassword     = errors.New("wrong password")
+	ErrCorrupt           = errors.New("corrupt data")
 	errUnsupportedScheme = errors.New("unsupported encryption scheme")
 	errIterations        = fmt.Errorf("the iteration count is out of range; the limit is %d in all", maxIterations)
 )
@@ -90,15 +91,16 @@ func parsePBES2(der []byte) (kdf derivation, scheme pkix.AlgorithmIdentifier, ok
 	return kdf, p.Scheme, ok && hmacHashes[kdf.PRF.Algorithm.String()] != nil
 }
 
-// decrypter derives keys from one password.
-type decrypter struct {
+// Decrypter derives keys from one password.
+type Decrypter struct {
 	password string
 	wide     []byte // the password for the PKCS#12 schemes: UTF-16 with a terminator, or empty
 	budget   int    // the iterations that remain; never negative
 }
 
-func newDecrypter(password string) *decrypter {
-	d := &decrypter{password: password, budget: maxIterations}
+// NewDecrypter returns a Decrypter for one key or store, whose iterations it limits.
+func NewDecrypter(password string) *Decrypter {
+	d := &Decrypter{password: password, budget: maxIterations}
 	for _, unit := range utf16.Encode([]rune(password + "\x00")) {
 		d.wide = binary.BigEndian.AppendUint16(d.wide, unit)
 	}
@@ -106,7 +108,7 @@ func newDecrypter(password string) *decrypter {
 }
 
 // spend takes iterations from the budget.
-func (d *decrypter) spend(iterations int) error {
+func (d *Decrypter) spend(iterations int) error {
 	if iterations < 1 || iterations > d.budget {
 		return errIterations
 	}
@@ -116,29 +118,29 @@ func (d *decrypter) spend(iterations int) error {
 
 // decrypt returns the plaintext of data. A wrong password can yield valid padding,
 // so success does not guarantee that the result parses.
-func (d *decrypter) decrypt(algorithm pkix.AlgorithmIdentifier, data []byte) ([]byte, error) {
+func (d *Decrypter) decrypt(algorithm pkix.AlgorithmIdentifier, data []byte) ([]byte, error) {
 	block, iv, err := d.cipher(algorithm)
 	if err != nil {
 		return nil, err
 	}
 	if len(iv) != block.BlockSize() || len(data) == 0 || len(data)%block.BlockSize() != 0 {
-		return nil, errCorrupt
+		return nil, ErrCorrupt
 	}
 	plain := make([]byte, len(data))
 	cipher.NewCBCDecrypter(block, iv).CryptBlocks(plain, data)
 	pad := int(plain[len(plain)-1])
 	if pad == 0 || pad > block.BlockSize() {
-		return nil, errWrongPassword
+		return nil, ErrWrongPassword
 	}
 	return plain[:len(plain)-pad], nil
 }
 
 // cipher returns the keyed cipher and the IV of an encryption scheme.
-func (d *decrypter) cipher(algorithm pkix.AlgorithmIdentifier) (block cipher.Block, iv []byte, err error) {
+func (d *Decrypter) cipher(algorithm pkix.AlgorithmIdentifier) (block cipher.Block, iv []byte, err error) {
 	if c, ok := pkcs12Ciphers[algorithm.Algorithm.String()]; ok {
 		var kdf derivation
 		if !decodeAll(algorithm.Parameters.FullBytes, &kdf) {
-			return nil, nil, errCorrupt
+			return nil, nil, ErrCorrupt
 		}
 		if err := d.spend(kdf.Iterations); err != nil {
 			return nil, nil, err
@@ -160,7 +162,7 @@ func (d *decrypter) cipher(algorithm pkix.AlgorithmIdentifier) (block cipher.Blo
 }
 
 // pbkdf2 derives size bytes with parameters from [parsePBES2].
-func (d *decrypter) pbkdf2(kdf derivation, size int) ([]byte, error) {
+func (d *Decrypter) pbkdf2(kdf derivation, size int) ([]byte, error) {
 	if err := d.spend(kdf.Iterations); err != nil {
 		return nil, err
 	}
@@ -176,7 +178,7 @@ const (
 
 // pkcs12Derive derives size bytes as in RFC 7292, appendix B.2. The caller spends
 // the iterations.
-func (d *decrypter) pkcs12Derive(newHash func() hash.Hash, kdf derivation, purpose byte, size int) []byte {
+func (d *Decrypter) pkcs12Derive(newHash func() hash.Hash, kdf derivation, purpose byte, size int) []byte {
 	h := newHash()
 	v := h.BlockSize()
 	fill := func(b []byte) []byte { return bytes.Repeat(b, v/max(len(b), 1)+2)[:(len(b)+v-1)/v*v] }

@@ -7,9 +7,9 @@ import (
 )
 
 // openPKCS12 returns the bags of a PKCS#12 store, and the decrypter for its keys.
-func (l *loader) openPKCS12(path string, data []byte, passwordName string) ([]pkcs12Bag, *decrypter, *storeError) {
-	d := newDecrypter(l.value(passwordName))
-	bags, err := parsePKCS12(data, d)
+func (l *loader) openPKCS12(path string, data []byte, passwordName string) ([]Bag, *Decrypter, *storeError) {
+	d := NewDecrypter(l.value(passwordName))
+	bags, err := ParsePKCS12(data, d)
 	if err != nil {
 		return nil, nil, l.pkcs12Error(path, err, passwordName)
 	}
@@ -23,23 +23,22 @@ func (l *loader) pkcs12Truststore(path string, data []byte) (store, *storeError)
 	if problem != nil {
 		// Certificates without a password, such as a JDK's cacerts, open with any.
 		var err error
-		bags, err = parsePKCS12(data, newDecrypter(""))
-		if err != nil || slices.ContainsFunc(bags, pkcs12Bag.isKey) {
+		bags, err = ParsePKCS12(data, NewDecrypter(""))
+		if err != nil || slices.ContainsFunc(bags, Bag.IsKey) {
 			return store{}, problem
 		}
 	}
-	hasKey := slices.ContainsFunc(bags, pkcs12Bag.isKey)
+	hasKey := slices.ContainsFunc(bags, Bag.IsKey)
 	var s store
 	var hint string
 	for i, bag := range bags {
-		entry := entryName(path, bag.alias(), i)
-		der, isCertificate := bag.certificate()
-		_, marked := bag.attribute(oidJavaTrusted)
+		entry := entryName(path, bag.Alias(), i)
+		der, isCertificate := bag.Certificate()
 		switch {
-		case bag.isKey():
+		case bag.IsKey():
 		case !isCertificate:
 			s.skip(entryOther, entry, otherBag(bag))
-		case marked || hasKey:
+		case bag.IsTrusted() || hasKey:
 			s.addCertificate(entry, der)
 		default:
 			s.skipCertificate(entry, der, "it is not marked as trusted")
@@ -60,19 +59,19 @@ func (l *loader) pkcs12Keystore(path string, data []byte) (store, *storeError) {
 	}
 	var s store
 	for i, bag := range bags {
-		entry := entryName(path, bag.alias(), i)
-		if der, ok := bag.certificate(); ok {
+		entry := entryName(path, bag.Alias(), i)
+		if der, ok := bag.Certificate(); ok {
 			s.addCertificate(entry, der)
 			continue
 		}
-		if !bag.isKey() {
+		if !bag.IsKey() {
 			s.skip(entryOther, entry, otherBag(bag))
 			continue
 		}
-		switch der, err := bag.key(d); {
+		switch der, err := bag.Key(d); {
 		case err == nil:
 			s.addKey(entry, der, nil)
-		case errors.Is(err, errWrongPassword): // Java, too, needs one password for all keys
+		case errors.Is(err, ErrWrongPassword): // Java, too, needs one password for all keys
 			return store{}, l.pkcs12Error(path, err, keystorePassword)
 		default:
 			s.skip(entryKey, entry, err.Error())
@@ -82,8 +81,8 @@ func (l *loader) pkcs12Keystore(path string, data []byte) (store, *storeError) {
 }
 
 // otherBag explains why a bag is neither a certificate nor a private key.
-func otherBag(bag pkcs12Bag) string {
-	if bag.Type.String() == oidSecretBag {
+func otherBag(bag Bag) string {
+	if bag.IsSecret() {
 		return "it is a secret key"
 	}
 	return "it is not an X.509 certificate or a private key"
@@ -91,9 +90,9 @@ func otherBag(bag pkcs12Bag) string {
 
 func (l *loader) pkcs12Error(path string, err error, passwordName string) *storeError {
 	switch {
-	case errors.Is(err, errWrongPassword) && l.value(passwordName) == "":
+	case errors.Is(err, ErrWrongPassword) && l.value(passwordName) == "":
 		return &storeError{text: path + ": the store is encrypted", hint: "set " + passwordName}
-	case errors.Is(err, errWrongPassword):
+	case errors.Is(err, ErrWrongPassword):
 		return &storeError{text: fmt.Sprintf("%s: %s does not decrypt the store", path, passwordName)}
 	}
 	return &storeError{text: fmt.Sprintf("%s: cannot read PKCS#12 store: %v", path, err), hint: hintConvertPKCS12(path)}

@@ -60,8 +60,8 @@ type pkcs12MAC struct {
 	Iterations int `asn1:"optional,default:1"`
 }
 
-// pkcs12Bag is one certificate, key or other item of a store.
-type pkcs12Bag struct {
+// Bag is one certificate, key or other item of a store.
+type Bag struct {
 	Type       asn1.ObjectIdentifier
 	Value      asn1.RawValue `asn1:"tag:0,explicit"`
 	Attributes []struct {
@@ -70,65 +70,72 @@ type pkcs12Bag struct {
 	} `asn1:"set,optional"`
 }
 
-// attribute returns the encoded values of an attribute.
-func (b pkcs12Bag) attribute(oid string) ([]byte, bool) {
+// attribute returns the encoded values of an attribute, or nil if the bag lacks it.
+func (b Bag) attribute(oid string) []byte {
 	for _, a := range b.Attributes {
 		if a.Type.String() == oid {
-			return a.Values.Bytes, true
+			return a.Values.Bytes
 		}
 	}
-	return nil, false
+	return nil
 }
 
-// alias returns the bag's name, or "" if it has none.
-func (b pkcs12Bag) alias() (name string) {
-	if der, ok := b.attribute(oidFriendlyName); !ok || !decodeAll(der, &name) {
+// Alias returns the bag's name, or "" if it has none.
+func (b Bag) Alias() (name string) {
+	if !decodeAll(b.attribute(oidFriendlyName), &name) {
 		return ""
 	}
 	return name
 }
 
-func (b pkcs12Bag) isKey() bool {
+// IsKey reports whether the bag holds a private key.
+func (b Bag) IsKey() bool {
 	return b.Type.String() == oidKeyBag || b.Type.String() == oidShroudedKeyBag
 }
 
-// certificate returns the X.509 certificate in the bag, if it has one.
-func (b pkcs12Bag) certificate() (der []byte, ok bool) {
+// IsSecret reports whether the bag holds a symmetric key.
+func (b Bag) IsSecret() bool { return b.Type.String() == oidSecretBag }
+
+// IsTrusted reports whether the bag has Java's mark of a trusted certificate.
+func (b Bag) IsTrusted() bool { return b.attribute(oidJavaTrusted) != nil }
+
+// Certificate returns the X.509 certificate in the bag, if it has one.
+func (b Bag) Certificate() (der []byte, ok bool) {
 	var c typedValue
 	ok = b.Type.String() == oidCertificateBag && decodeAll(b.Value.Bytes, &c) &&
 		c.Type.String() == oidX509Certificate && decodeAll(c.Value.Bytes, &der)
 	return der, ok
 }
 
-// key returns the PKCS#8 key in a key bag.
-func (b pkcs12Bag) key(d *decrypter) ([]byte, error) {
+// Key returns the PKCS#8 key in a key bag.
+func (b Bag) Key(d *Decrypter) ([]byte, error) {
 	if b.Type.String() == oidKeyBag {
 		return b.Value.Bytes, nil
 	}
 	var key encryptedKey
 	if !decodeAll(b.Value.Bytes, &key) {
-		return nil, errCorrupt
+		return nil, ErrCorrupt
 	}
 	plain, err := d.decrypt(key.Algorithm, key.Data)
 	if err == nil && !decodeAll(plain, new(asn1.RawValue)) {
-		return nil, errWrongPassword
+		return nil, ErrWrongPassword
 	}
 	return plain, err
 }
 
-// parsePKCS12 verifies a store's MAC and returns its bags. Keys stay encrypted.
-func parsePKCS12(data []byte, d *decrypter) ([]pkcs12Bag, error) {
+// ParsePKCS12 verifies a store's MAC and returns its bags. Keys stay encrypted.
+func ParsePKCS12(data []byte, d *Decrypter) ([]Bag, error) {
 	var pfx struct {
 		Version int
 		Content typedValue
 		MAC     asn1.RawValue `asn1:"optional"` // raw, or a corrupt one would pass for none
 	}
 	if !decodeAll(data, &pfx) || pfx.Version != 3 {
-		return nil, errCorrupt
+		return nil, ErrCorrupt
 	}
 	var mac pkcs12MAC
 	if len(pfx.MAC.FullBytes) > 0 && !decodeAll(pfx.MAC.FullBytes, &mac) {
-		return nil, errCorrupt
+		return nil, ErrCorrupt
 	}
 	if pfx.Content.Type.String() != oidData {
 		return nil, errUnsupportedContent
@@ -136,17 +143,17 @@ func parsePKCS12(data []byte, d *decrypter) ([]pkcs12Bag, error) {
 	var content []byte
 	var safes []typedValue
 	if !decodeAll(pfx.Content.Value.Bytes, &content) || !decodeAll(content, &safes) {
-		return nil, errCorrupt
+		return nil, ErrCorrupt
 	}
 	err := mac.verify(content, d)
-	if errors.Is(err, errWrongPassword) && d.password == "" {
+	if errors.Is(err, ErrWrongPassword) && d.password == "" {
 		d.wide = nil // some writers omit the terminator of an empty password
 		err = mac.verify(content, d)
 	}
 	if err != nil {
 		return nil, err
 	}
-	var all []pkcs12Bag
+	var all []Bag
 	for _, safe := range safes {
 		bags, err := parseSafe(safe, d)
 		if err != nil {
@@ -158,12 +165,12 @@ func parsePKCS12(data []byte, d *decrypter) ([]pkcs12Bag, error) {
 }
 
 // parseSafe returns the bags in one part of a store, which may be encrypted.
-func parseSafe(safe typedValue, d *decrypter) (bags []pkcs12Bag, err error) {
+func parseSafe(safe typedValue, d *Decrypter) (bags []Bag, err error) {
 	switch safe.Type.String() {
 	case oidData:
 		var plain []byte
 		if !decodeAll(safe.Value.Bytes, &plain) || !decodeAll(plain, &bags) {
-			return nil, errCorrupt
+			return nil, ErrCorrupt
 		}
 		return bags, nil
 	case oidEncryptedData:
@@ -176,11 +183,11 @@ func parseSafe(safe typedValue, d *decrypter) (bags []pkcs12Bag, err error) {
 			}
 		}
 		if !decodeAll(safe.Value.Bytes, &encrypted) {
-			return nil, errCorrupt
+			return nil, ErrCorrupt
 		}
 		plain, err := d.decrypt(encrypted.Content.Algorithm, encrypted.Content.Data)
 		if err == nil && !decodeAll(plain, &bags) {
-			return nil, errWrongPassword
+			return nil, ErrWrongPassword
 		}
 		return bags, err
 	}
@@ -188,7 +195,7 @@ func parseSafe(safe typedValue, d *decrypter) (bags []pkcs12Bag, err error) {
 }
 
 // verify checks the contents of a store. As in Java, a store needs no MAC.
-func (m pkcs12MAC) verify(content []byte, d *decrypter) error {
+func (m pkcs12MAC) verify(content []byte, d *Decrypter) error {
 	if m.Digest.Algorithm.Algorithm == nil {
 		return nil
 	}
@@ -198,12 +205,12 @@ func (m pkcs12MAC) verify(content []byte, d *decrypter) error {
 	}
 	mac.Write(content)
 	if !hmac.Equal(mac.Sum(nil), m.Digest.Sum) {
-		return errWrongPassword
+		return ErrWrongPassword
 	}
 	return nil
 }
 
-func (m pkcs12MAC) newHMAC(d *decrypter) (hash.Hash, error) {
+func (m pkcs12MAC) newHMAC(d *Decrypter) (hash.Hash, error) {
 	algorithm := m.Digest.Algorithm
 	if newHash, ok := macHashes[algorithm.Algorithm.String()]; ok {
 		if err := d.spend(m.Iterations); err != nil {

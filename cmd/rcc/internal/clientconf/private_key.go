@@ -14,23 +14,22 @@ const hintConvertKey = "convert it: openssl pkcs8 -topk8 -v2 aes256 -in KEY -out
 func parseKey(block *pem.Block, password string) (any, *storeError) {
 	der, traditional := block.Bytes, block.Headers["DEK-Info"] != ""
 	encrypted := traditional || block.Type == "ENCRYPTED PRIVATE KEY"
+	var err error
 	switch {
 	case encrypted && password == "":
 		return nil, &storeError{text: "the key is encrypted", hint: "set " + keyPassword}
 	case traditional:
-		var err error
 		der, err = x509.DecryptPEMBlock(block, []byte(password)) //nolint:staticcheck // its padding oracle needs an attacker who can submit keys
-		if errors.Is(err, x509.IncorrectPasswordError) {
-			return nil, wrongKeyPassword()
-		} else if err != nil {
-			return nil, unsupportedKey()
-		}
 	case encrypted:
-		var problem *storeError
-		der, problem = decryptKey(der, password)
-		if problem != nil {
-			return nil, problem
-		}
+		der, err = DecryptKey(der, password)
+	}
+	switch {
+	case errors.Is(err, x509.IncorrectPasswordError), errors.Is(err, ErrWrongPassword):
+		return nil, wrongKeyPassword()
+	case errors.Is(err, ErrCorrupt):
+		return nil, &storeError{text: "the key is corrupt"}
+	case err != nil:
+		return nil, &storeError{text: "unsupported key encryption scheme", hint: hintConvertKey}
 	}
 	for _, parse := range []func([]byte) (any, error){
 		x509.ParsePKCS8PrivateKey,
@@ -51,31 +50,18 @@ func wrongKeyPassword() *storeError {
 	return &storeError{text: keyPassword + " does not decrypt the key"}
 }
 
-func unsupportedKey() *storeError {
-	return &storeError{text: "unsupported key encryption scheme", hint: hintConvertKey}
-}
-
 // encryptedKey is a PKCS#8 EncryptedPrivateKeyInfo (RFC 5958).
 type encryptedKey struct {
 	Algorithm pkix.AlgorithmIdentifier
 	Data      []byte
 }
 
-// decryptKey decrypts a PKCS#8 key. A wrong password can yield valid padding, so
+// DecryptKey decrypts a PKCS#8 key. A wrong password can yield valid padding, so
 // success does not guarantee that the result parses.
-func decryptKey(der []byte, password string) ([]byte, *storeError) {
+func DecryptKey(der []byte, password string) ([]byte, error) {
 	var key encryptedKey
 	if !decodeAll(der, &key) {
-		return nil, unsupportedKey()
+		return nil, errUnsupportedScheme
 	}
-	plain, err := newDecrypter(password).decrypt(key.Algorithm, key.Data)
-	switch {
-	case errors.Is(err, errWrongPassword):
-		return nil, wrongKeyPassword()
-	case errors.Is(err, errCorrupt):
-		return nil, &storeError{text: "the key is corrupt"}
-	case err != nil:
-		return nil, unsupportedKey()
-	}
-	return plain, nil
+	return NewDecrypter(password).decrypt(key.Algorithm, key.Data)
 }

@@ -206,7 +206,7 @@ func TestTruncatedStores(t *testing.T) {
 	for _, name := range []string{"openssl.p12", "keystore.p12", "truststore.p12"} {
 		whole := []byte(readStore(t, name))
 		for n := range whole {
-			_, err := parsePKCS12(whole[:n], newDecrypter(storePassword))
+			_, err := ParsePKCS12(whole[:n], NewDecrypter(storePassword))
 			require.Error(t, err)
 		}
 	}
@@ -232,9 +232,9 @@ func TestCorruptKeys(t *testing.T) {
 		for i := range whole {
 			corrupt := append([]byte(nil), whole...)
 			corrupt[i] ^= 0x10
-			plain, problem := decryptKey(corrupt, storePassword)
-			if problem != nil {
-				require.False(t, strings.Contains(problem.text, storePassword))
+			plain, err := DecryptKey(corrupt, storePassword)
+			if err != nil {
+				require.NotContains(t, err.Error(), storePassword)
 				require.Nil(t, plain)
 			}
 		}
