@@ -4,7 +4,6 @@ import (
 	"context"
 	"crypto/tls"
 	"crypto/x509"
-	"encoding/pem"
 	"os"
 	"path/filepath"
 	"strings"
@@ -22,12 +21,6 @@ import (
 func otherKey(t *testing.T) string {
 	_, key := tlstest.NewAuthority(t, "other").PEM(t)
 	return key
-}
-
-func pemBytes(t *testing.T, text string) []byte {
-	block, _ := pem.Decode([]byte(text))
-	require.NotNil(t, block)
-	return block.Bytes
 }
 
 // ping starts a fake broker and pings it with a client built from properties.

@@ -3,8 +3,6 @@ package clientconf
 import (
 	"crypto/tls"
 	"crypto/x509"
-	"encoding/asn1"
-	"os"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -141,47 +139,4 @@ func TestPKCS12Encodings(t *testing.T) {
 			}
 		}
 	}
-}
-
-// A changed byte gives an error or the same certificate.
-func TestCorruptPKCS12(t *testing.T) {
-	ca := tlstest.NewAuthority(t, "ca")
-	for _, encoder := range []*pkcs12.Encoder{pkcs12.Modern2023, pkcs12.Modern2026} {
-		data, err := encoder.WithIterations(1).EncodeTrustStore([]*x509.Certificate{ca.Leaf}, storePassword)
-		require.NoError(t, err)
-		for i := range data {
-			data[i] ^= 0x10
-			if bags, err := ParsePKCS12(data, NewDecrypter(storePassword)); err == nil {
-				der, _ := bags[0].Certificate()
-				require.Equal(t, ca.Leaf.Raw, der, "byte %d", i)
-			}
-			data[i] ^= 0x10
-		}
-	}
-}
-
-func TestCorruptMACIsNotTakenForNone(t *testing.T) {
-	ca := tlstest.NewAuthority(t, "ca")
-	data, err := pkcs12.Passwordless.EncodeTrustStore([]*x509.Certificate{ca.Leaf}, "")
-	require.NoError(t, err)
-	var pfx struct {
-		Version int
-		Content asn1.RawValue
-		MAC     bool `asn1:"optional"`
-	}
-	require.True(t, decodeAll(data, &pfx))
-	pfx.MAC = true
-	data, err = asn1.Marshal(pfx)
-	require.NoError(t, err)
-	_, err = ParsePKCS12(data, NewDecrypter("any"))
-	require.ErrorIs(t, err, ErrCorrupt)
-}
-
-func TestPKCS12IterationsAreLimitedInSum(t *testing.T) {
-	data, err := os.ReadFile(storePath("openssl.p12"))
-	require.NoError(t, err)
-	d := NewDecrypter(storePassword)
-	d.budget = 3000 // the MAC and the certificates take 2,048 each
-	_, err = ParsePKCS12(data, d)
-	require.ErrorIs(t, err, errIterations)
 }

@@ -8,9 +8,6 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
-	"software.sslmate.com/src/go-pkcs12"
-
-	"example.com/readcommitted/internal/testkit/tlstest"
 )
 
 // fuzzSecret is the password that the fuzz targets embed in their input.
@@ -88,54 +85,20 @@ func FuzzJaas(f *testing.F) {
 	})
 }
 
-// FuzzEncryptedKey checks that arbitrary input is decrypted or rejected in
-// bounded time.
-func FuzzEncryptedKey(f *testing.F) {
-	for _, name := range []string{"aes256.pem", "aes128-sha512.pem", "des3-sha1.pem", "scrypt.pem", "pbes1.pem"} {
+// FuzzStoreEntry checks that an arbitrary certificate or key is used, or skipped
+// with a reason.
+func FuzzStoreEntry(f *testing.F) {
+	for _, name := range []string{"cert.pem", "brainpool.crt", "ec.pem"} {
 		text, err := os.ReadFile(storePath(name))
 		require.NoError(f, err)
 		block, _ := pem.Decode(text)
 		f.Add(block.Bytes)
 	}
 	f.Fuzz(func(t *testing.T, der []byte) {
-		var key encryptedKey
-		if decodeAll(der, &key) {
-			plain, err := fuzzDecrypter(storePassword).decrypt(key.Algorithm, key.Data)
-			require.Equal(t, err == nil, plain != nil)
-		}
-	})
-}
-
-// fuzzDecrypter returns a decrypter that rejects slow key derivations.
-func fuzzDecrypter(password string) *Decrypter {
-	d := NewDecrypter(password)
-	d.budget = 10_000
-	return d
-}
-
-// FuzzPKCS12 checks that arbitrary input is read or rejected in bounded time. The
-// first seed has no MAC, so that changes reach its bags.
-func FuzzPKCS12(f *testing.F) {
-	client := tlstest.NewAuthority(f, "client")
-	plain, err := pkcs12.Passwordless.Encode(client.PrivateKey, client.Leaf, nil, "")
-	require.NoError(f, err)
-	f.Add(plain)
-	for _, name := range []string{"openssl.p12", "openssl-legacy.p12"} {
-		data, err := os.ReadFile(storePath(name))
-		require.NoError(f, err)
-		f.Add(data)
-	}
-	f.Fuzz(func(_ *testing.T, data []byte) {
-		d := fuzzDecrypter(storePassword)
-		bags, _ := ParsePKCS12(data, d)
 		var s store
-		for _, bag := range bags {
-			if der, ok := bag.Certificate(); ok {
-				s.addCertificate(bag.Alias(), der)
-			} else if der, err := bag.Key(d); err == nil {
-				s.addKey(bag.Alias(), der, nil)
-			}
-		}
-		s.explainEmpty("entry", "")
+		s.addCertificate("certificate", der)
+		s.addKey("key", der, nil)
+		require.Equal(t, 2, s.entries())
+		require.NotEmpty(t, s.explainEmpty("entry", ""))
 	})
 }

@@ -1,15 +1,19 @@
 package clientconf
 
-import "fmt"
+import (
+	"fmt"
+
+	"example.com/readcommitted/cmd/rcc/internal/keystore"
+)
 
 // openJKS reads a JKS store. As in Java, its integrity is not checked if the
 // named password is unset.
-func (l *loader) openJKS(path string, data []byte, passwordName string) ([]JKSEntry, *storeError) {
-	entries, signed, digest := ParseJKS(data)
+func (l *loader) openJKS(path string, data []byte, passwordName string) ([]keystore.JKSEntry, *storeError) {
+	entries, signed, digest := keystore.ParseJKS(data)
 	if digest == nil {
 		return nil, &storeError{text: path + ": corrupt JKS store"}
 	}
-	if password := l.value(passwordName); password != "" && !VerifyJKS(signed, digest, password) {
+	if password := l.value(passwordName); password != "" && !keystore.VerifyJKS(signed, digest, password) {
 		return nil, &storeError{text: fmt.Sprintf("%s: %s is wrong, or the store is corrupt", path, passwordName)}
 	}
 	return entries, nil
@@ -49,7 +53,7 @@ func (l *loader) jksKeystore(path string, data []byte) (store, *storeError) {
 		if entry.Key == nil {
 			continue
 		}
-		der, ok := DecryptJKSKey(entry.Key, password.value)
+		der, ok := keystore.DecryptJKSKey(entry.Key, password.value)
 		if !ok { // Java, too, needs one password for all keys
 			return store{}, &storeError{text: fmt.Sprintf("%s: %s does not decrypt the key", path, password.key), hint: "set " + keyPassword + " to the key's password"}
 		}

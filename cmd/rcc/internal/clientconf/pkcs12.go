@@ -4,12 +4,14 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+
+	"example.com/readcommitted/cmd/rcc/internal/keystore"
 )
 
 // openPKCS12 returns the bags of a PKCS#12 store, and the decrypter for its keys.
-func (l *loader) openPKCS12(path string, data []byte, passwordName string) ([]Bag, *Decrypter, *storeError) {
-	d := NewDecrypter(l.value(passwordName))
-	bags, err := ParsePKCS12(data, d)
+func (l *loader) openPKCS12(path string, data []byte, passwordName string) ([]keystore.Bag, *keystore.Decrypter, *storeError) {
+	d := keystore.NewDecrypter(l.value(passwordName))
+	bags, err := keystore.ParsePKCS12(data, d)
 	if err != nil {
 		return nil, nil, l.pkcs12Error(path, err, passwordName)
 	}
@@ -23,12 +25,12 @@ func (l *loader) pkcs12Truststore(path string, data []byte) (store, *storeError)
 	if problem != nil {
 		// Certificates without a password, such as a JDK's cacerts, open with any.
 		var err error
-		bags, err = ParsePKCS12(data, NewDecrypter(""))
-		if err != nil || slices.ContainsFunc(bags, Bag.IsKey) {
+		bags, err = keystore.ParsePKCS12(data, keystore.NewDecrypter(""))
+		if err != nil || slices.ContainsFunc(bags, keystore.Bag.IsKey) {
 			return store{}, problem
 		}
 	}
-	hasKey := slices.ContainsFunc(bags, Bag.IsKey)
+	hasKey := slices.ContainsFunc(bags, keystore.Bag.IsKey)
 	var s store
 	var hint string
 	for i, bag := range bags {
@@ -71,7 +73,7 @@ func (l *loader) pkcs12Keystore(path string, data []byte) (store, *storeError) {
 		switch der, err := bag.Key(d); {
 		case err == nil:
 			s.addKey(entry, der, nil)
-		case errors.Is(err, ErrWrongPassword): // Java, too, needs one password for all keys
+		case errors.Is(err, keystore.ErrWrongPassword): // Java, too, needs one password for all keys
 			return store{}, l.pkcs12Error(path, err, keystorePassword)
 		default:
 			s.skip(entryKey, entry, err.Error())
@@ -81,7 +83,7 @@ func (l *loader) pkcs12Keystore(path string, data []byte) (store, *storeError) {
 }
 
 // otherBag explains why a bag is neither a certificate nor a private key.
-func otherBag(bag Bag) string {
+func otherBag(bag keystore.Bag) string {
 	if bag.IsSecret() {
 		return "it is a secret key"
 	}
@@ -90,9 +92,9 @@ func otherBag(bag Bag) string {
 
 func (l *loader) pkcs12Error(path string, err error, passwordName string) *storeError {
 	switch {
-	case errors.Is(err, ErrWrongPassword) && l.value(passwordName) == "":
+	case errors.Is(err, keystore.ErrWrongPassword) && l.value(passwordName) == "":
 		return &storeError{text: path + ": the store is encrypted", hint: "set " + passwordName}
-	case errors.Is(err, ErrWrongPassword):
+	case errors.Is(err, keystore.ErrWrongPassword):
 		return &storeError{text: fmt.Sprintf("%s: %s does not decrypt the store", path, passwordName)}
 	}
 	return &storeError{text: fmt.Sprintf("%s: cannot read PKCS#12 store: %v", path, err), hint: hintConvertPKCS12(path)}

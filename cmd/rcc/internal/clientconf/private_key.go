@@ -2,9 +2,10 @@ package clientconf
 
 import (
 	"crypto/x509"
-	"crypto/x509/pkix"
 	"encoding/pem"
 	"errors"
+
+	"example.com/readcommitted/cmd/rcc/internal/keystore"
 )
 
 // hintConvertKey is the hint for an unsupported key format.
@@ -21,12 +22,12 @@ func parseKey(block *pem.Block, password string) (any, *storeError) {
 	case traditional:
 		der, err = x509.DecryptPEMBlock(block, []byte(password)) //nolint:staticcheck // its padding oracle needs an attacker who can submit keys
 	case encrypted:
-		der, err = DecryptKey(der, password)
+		der, err = keystore.DecryptKey(der, password)
 	}
 	switch {
-	case errors.Is(err, x509.IncorrectPasswordError), errors.Is(err, ErrWrongPassword):
+	case errors.Is(err, x509.IncorrectPasswordError), errors.Is(err, keystore.ErrWrongPassword):
 		return nil, wrongKeyPassword()
-	case errors.Is(err, ErrCorrupt):
+	case errors.Is(err, keystore.ErrCorrupt):
 		return nil, &storeError{text: "the key is corrupt"}
 	case err != nil:
 		return nil, &storeError{text: "unsupported key encryption scheme", hint: hintConvertKey}
@@ -48,20 +49,4 @@ func parseKey(block *pem.Block, password string) (any, *storeError) {
 
 func wrongKeyPassword() *storeError {
 	return &storeError{text: keyPassword + " does not decrypt the key"}
-}
-
-// encryptedKey is a PKCS#8 EncryptedPrivateKeyInfo (RFC 5958).
-type encryptedKey struct {
-	Algorithm pkix.AlgorithmIdentifier
-	Data      []byte
-}
-
-// DecryptKey decrypts a PKCS#8 key. A wrong password can yield valid padding, so
-// success does not guarantee that the result parses.
-func DecryptKey(der []byte, password string) ([]byte, error) {
-	var key encryptedKey
-	if !decodeAll(der, &key) {
-		return nil, errUnsupportedScheme
-	}
-	return NewDecrypter(password).decrypt(key.Algorithm, key.Data)
 }

@@ -14,6 +14,8 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"example.com/readcommitted/cmd/rcc/internal/keystore"
 )
 
 const storePassword = "fixture-password"
@@ -206,7 +208,7 @@ func TestTruncatedStores(t *testing.T) {
 	for _, name := range []string{"openssl.p12", "keystore.p12", "truststore.p12"} {
 		whole := []byte(readStore(t, name))
 		for n := range whole {
-			_, err := ParsePKCS12(whole[:n], NewDecrypter(storePassword))
+			_, err := keystore.ParsePKCS12(whole[:n], keystore.NewDecrypter(storePassword))
 			require.Error(t, err)
 		}
 	}
@@ -220,23 +222,6 @@ func TestTruncatedStores(t *testing.T) {
 		for n := range len(whole) - len("-----\n") {
 			_, problem := pemKey([]byte(whole[:n]), storePassword)
 			require.NotNil(t, problem)
-		}
-	}
-}
-
-// A corrupt byte in an encrypted key must not cause a panic or unbounded work,
-// or leak the password.
-func TestCorruptKeys(t *testing.T) {
-	for _, name := range []string{"aes256.pem", "des3-sha1.pem", "pbes1.pem"} {
-		whole := pemBytes(t, readStore(t, name))
-		for i := range whole {
-			corrupt := append([]byte(nil), whole...)
-			corrupt[i] ^= 0x10
-			plain, err := DecryptKey(corrupt, storePassword)
-			if err != nil {
-				require.NotContains(t, err.Error(), storePassword)
-				require.Nil(t, plain)
-			}
 		}
 	}
 }

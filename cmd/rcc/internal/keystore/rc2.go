@@ -1,4 +1,4 @@
-package clientconf
+package keystore
 
 import (
 	"crypto/cipher"
@@ -43,7 +43,7 @@ func newRC2(key []byte) (cipher.Block, error) {
 func (*rc2) BlockSize() int { return 8 }
 
 // Encrypt only completes [cipher.Block].
-func (*rc2) Encrypt(_, _ []byte) { panic("clientconf: stores are never written") }
+func (*rc2) Encrypt(_, _ []byte) { panic("keystore: stores are never written") }
 
 func (k *rc2) Decrypt(dst, src []byte) {
 	var r [4]uint16

@@ -1,4 +1,6 @@
-package clientconf
+// Package keystore decodes and decrypts JKS and PKCS#12 stores and PKCS#8 keys. It
+// holds all the cryptography that rcc implements itself, and it only reads.
+package keystore
 
 import (
 	"bytes"
@@ -105,6 +107,22 @@ func NewDecrypter(password string) *Decrypter {
 		d.wide = binary.BigEndian.AppendUint16(d.wide, unit)
 	}
 	return d
+}
+
+// encryptedKey is a PKCS#8 EncryptedPrivateKeyInfo (RFC 5958).
+type encryptedKey struct {
+	Algorithm pkix.AlgorithmIdentifier
+	Data      []byte
+}
+
+// DecryptKey decrypts a PKCS#8 key. A wrong password can yield valid padding, so
+// success does not guarantee that the result parses.
+func DecryptKey(der []byte, password string) ([]byte, error) {
+	var key encryptedKey
+	if !decodeAll(der, &key) {
+		return nil, errUnsupportedScheme
+	}
+	return NewDecrypter(password).decrypt(key.Algorithm, key.Data)
 }
 
 // spend takes iterations from the budget.

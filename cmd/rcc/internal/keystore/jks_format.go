@@ -1,4 +1,4 @@
-package clientconf
+package keystore
 
 import (
 	"bytes"
