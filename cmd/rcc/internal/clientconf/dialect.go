@@ -4,6 +4,8 @@ import (
 	"regexp"
 	"strings"
 	"unicode/utf8"
+
+	"golang.org/x/text/encoding/charmap"
 )
 
 // dialect is a syntax of properties files. The dialects differ in the meaning of
@@ -82,11 +84,8 @@ func toUTF8(text string) string {
 	if utf8.ValidString(text) {
 		return text
 	}
-	runes := make([]rune, len(text))
-	for i := range runes {
-		runes[i] = rune(text[i])
-	}
-	return string(runes)
+	text, _ = charmap.ISO8859_1.NewDecoder().String(text) // every byte is valid
+	return text
 }
 
 // ambiguity explains how a raw value is decoded if another client would decode

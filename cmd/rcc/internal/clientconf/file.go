@@ -74,9 +74,12 @@ func withoutPath(err error) error {
 // error includes the path unless checkFileName rejects it.
 func (l *loader) readStoreFile(path string) ([]byte, *storeError) {
 	text, _, err := l.read(path)
+	if err == nil {
+		text, err = decodePEM(text)
+	}
 	switch {
 	case err == nil:
-		return decodePEM(text), nil
+		return text, nil
 	case checkFileName(path) != nil:
 		return nil, &storeError{text: err.Error()}
 	}

@@ -117,7 +117,7 @@ func TestInvalidProperties(t *testing.T) {
 		want       string
 	}{
 		{"not a client's file", "clientid=a", nil, "f:1: unknown property; did you mean client.id?"},
-		{"binary", "a=\x00b", nil, "f: not a text file in UTF-8 or UTF-16"},
+		{"binary", "a=\x00b", nil, "f: contains NUL bytes: not a text file, UTF-32, or UTF-16 without a byte order mark; save it as UTF-8"},
 		{"unknown argument", "", []string{"client.ide=b"}, "-X client.ide: unknown property; did you mean client.id?"},
 		{
 			"possible secrets are not quoted", "MIIEvQIBADANBg=\nuser name\nx.Y=1", nil,

@@ -96,12 +96,15 @@ func inlinePEM(value string) []byte {
 }
 
 // decodePEM returns a PEM file in the encoding and layout that encoding/pem
-// reads, and any other file unchanged.
-func decodePEM(data []byte) []byte {
-	if text, err := textfile.Decode(data); err == nil && strings.Contains(text, "-----BEGIN ") {
-		return inlinePEM(text)
+// reads, and any other file unchanged. It fails for PEM in unreadable UTF-16.
+func decodePEM(data []byte) ([]byte, error) {
+	switch text, err := textfile.Decode(data); {
+	case strings.Contains(text, "-----BEGIN "):
+		return inlinePEM(text), nil
+	case bytes.Contains(data, []byte("-\x00B\x00E\x00G\x00I\x00N")): // a binary store is no text either, but lacks this
+		return data, err
 	}
-	return data
+	return data, nil
 }
 
 // pemKey parses the first private key in PEM data.

@@ -225,3 +225,16 @@ func TestTruncatedStores(t *testing.T) {
 		}
 	}
 }
+
+func TestUnreadableUTF16IsNamed(t *testing.T) {
+	whole := utf16LE(readStore(t, "cert.pem"))
+	for text, want := range map[string]string{whole[2:]: "UTF-16 without a byte order mark", whole[:len(whole)-1]: "truncated or corrupt UTF-16"} {
+		path := writeFile(t, text)
+		for _, argument := range []string{"ssl.ca.location=" + path, "ssl.ca.location=" + filepath.Dir(path), "ssl.truststore.location=" + path} {
+			_, err := loadTLS(argument)
+			require.ErrorContains(t, err, want, argument)
+		}
+	}
+	_, err := load(utf16LE("client.id=me\n")[2:])
+	require.ErrorContains(t, err, "UTF-16 without a byte order mark")
+}

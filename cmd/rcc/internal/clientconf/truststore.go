@@ -84,11 +84,14 @@ func (l *loader) readCADirectory(directory string) (store, *storeError) {
 			continue // opening a named pipe would block
 		}
 		text, _, err := l.read(path)
+		if err == nil {
+			text, err = decodePEM(text)
+		}
 		if err != nil {
 			s.skip(entryCertificate, path, err.Error())
 			continue
 		}
-		s.addPEM(path, decodePEM(text))
+		s.addPEM(path, text)
 	}
 	if len(s.certificates) == 0 {
 		return store{}, &storeError{text: s.explainEmpty("certificate", directory+": directory contains no PEM certificates")}
