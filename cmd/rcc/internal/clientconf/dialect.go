@@ -18,9 +18,6 @@ const (
 	dialectKcat                 // only \: and \= are escapes, and no line is continued
 )
 
-// maxDialects is the largest number of dialects that one file can have.
-const maxDialects = 3
-
 var (
 	// librdkafkaKey and javaKey match keys that only one of the clients knows.
 	librdkafkaKey = regexp.MustCompile(`^(sasl\.(username|password|mechanisms|oauthbearer\.(method|config|extensions|client\.(id|secret)))|` +
@@ -33,10 +30,11 @@ var (
 	kcatJaas = regexp.MustCompile(`^(org\.apache\.kafka\.common\.security\.plain\.PlainLoginModule\s+required)\s+username="([^"]+)"\s+password="([^"]+)"\s*;?$`)
 )
 
-// dialectsOf returns the dialects that a file may be written in, the most likely
-// first. A file is kcat's if it has a librdkafka key and kcat can read every
-// line. It is Java's if it has a Java key and no librdkafka key.
-func dialectsOf(text string) []dialect {
+// dialectOf returns the dialect of a file. It is kcat's if the file has a
+// librdkafka key and kcat can read every line, and Java's if it has a Java key and
+// no librdkafka key. Whether a value is valid plays no part, or a mistake in one
+// line would change the password in another.
+func dialectOf(text string) dialect {
 	var hasLibrdkafkaKey, hasJavaKey bool
 	kcatReads := true
 	for line := range strings.SplitSeq(text, "\n") {
@@ -47,23 +45,18 @@ func dialectsOf(text string) []dialect {
 		key, value, _ := cutKey(line)
 		isJava := javaKey.MatchString(key)
 		hasJavaKey = hasJavaKey || isJava
-		hasLibrdkafkaKey = hasLibrdkafkaKey || librdkafkaKey.MatchString(key)
 		isKcatJaas := key == saslJaasConfig && kcatJaas.MatchString(value)
+		onlyKcatJaas := isKcatJaas && !strings.HasSuffix(value, ";") // Java requires the semicolon
+		hasLibrdkafkaKey = hasLibrdkafkaKey || librdkafkaKey.MatchString(key) || onlyKcatJaas
 		kcatReads = kcatReads && kcatLine.MatchString(line) && (!isJava || isKcatJaas)
 	}
 	switch {
 	case hasLibrdkafkaKey && kcatReads:
-		return []dialect{dialectKcat, dialectMixed}
-	case hasLibrdkafkaKey:
-		return []dialect{dialectMixed}
-	case hasJavaKey && kcatReads:
-		return []dialect{dialectJava, dialectMixed, dialectKcat}
-	case hasJavaKey:
-		return []dialect{dialectJava, dialectMixed}
-	case kcatReads:
-		return []dialect{dialectMixed, dialectJava, dialectKcat}
+		return dialectKcat
+	case hasJavaKey && !hasLibrdkafkaKey:
+		return dialectJava
 	}
-	return []dialect{dialectMixed, dialectJava}
+	return dialectMixed
 }
 
 var kcatEscapes = strings.NewReplacer(`\:`, ":", `\=`, "=")
@@ -88,12 +81,17 @@ func toUTF8(text string) string {
 	return text
 }
 
+// isPath reports whether the value of a property is a file path.
+func isPath(key string) bool { return strings.HasSuffix(key, ".location") }
+
 // ambiguity explains how a raw value is decoded if another client would decode
 // it differently, and returns "" otherwise.
-func (d dialect) ambiguity(raw string) string {
+func (d dialect) ambiguity(key, raw string) string {
 	switch {
 	case strings.Contains(raw, `\`) && d == dialectKcat:
 		return `is read as kcat reads it: a backslash is literal, and \\ is two backslashes`
+	case strings.Contains(raw, `\`) && isPath(key):
+		return `is read with Java's escapes: write C:\certs as C:/certs or C:\\certs`
 	case strings.Contains(raw, `\`):
 		return `is read with Java's escapes: write a backslash as \\, or as \\\\ in sasl.jaas.config`
 	case d != dialectKcat && utf8.ValidString(raw) && utf8.RuneCountInString(raw) < len(raw):

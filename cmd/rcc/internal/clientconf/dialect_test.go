@@ -78,21 +78,46 @@ func TestAmbiguousPasswordsHaveALoginHint(t *testing.T) {
 	require.Empty(t, c.LoginHint)
 }
 
-// A path or an inline certificate shows which escapes its author meant.
-func TestOtherDialectIsTriedForInvalidValues(t *testing.T) {
-	certificate := readStore(t, "cert.pem")
-	for _, line := range []string{
-		`ssl.ca.location=C:\certs\ca.pem`,
-		`ssl.ca.location=C:\\certs\\ca.pem`,
-		`ssl.truststore.location=C\:\\certs\\ca.pem`,
-		`ssl.truststore.location=C:\certs\ca.pem`,
-		`ssl.truststore.location=\c\a.pem`,
-		"ssl.ca.pem=" + strings.ReplaceAll(certificate, "\n", `\n`),
+func TestInlinePEMDoesNotChangeTheDialect(t *testing.T) {
+	for _, lineEnd := range []string{`\n`, `\r\n`} {
+		oneLine := func(name string) string { return strings.ReplaceAll(readStore(t, name), "\n", lineEnd) }
+		c, err := load(plainLogin + `sasl.username=corp\tom` + "\nsasl.password=b\nssl.ca.pem=" + oneLine("cert.pem") +
+			"\nssl.certificate.pem=" + oneLine("cert.pem") + "\nssl.key.pem=" + oneLine("old.pem") + "\nssl.key.password=" + storePassword)
+		require.NoError(t, err)
+		require.Equal(t, `corp\tom`, c.User)
+		require.True(t, fixturePool(t).Equal(c.tls.base.RootCAs))
+
+		_, err = loadTLS("ssl.ca.pem=" + oneLine("cert.pem"))
+		require.NoError(t, err)
+	}
+}
+
+func TestWindowsPaths(t *testing.T) {
+	const mixed = "sasl.username = a\n"
+	for line, path := range map[string]string{
+		`ssl.ca.location=C:\certs\new.pem`:            `C:\certs\new.pem`,
+		`ssl.truststore.location=C\:\\certs\\new.pem`: `C:\certs\new.pem`,
+		`ssl.truststore.location=\c\a.pem`:            "ca.pem",
+		mixed + `ssl.ca.location=C:\certs\ca.pem`:     `C:\certs\ca.pem`,
+		mixed + `ssl.ca.location=C:\\temp\\ca.pem`:    `C:\temp\ca.pem`,
+		mixed + `ssl.ca.location=C:\temp\ca.pem`:      `C:\temp\ca.pem`,
+		mixed + `ssl.ca.location=C:\users\ca.pem`:     `C:\users\ca.pem`,
 	} {
-		files := map[string]string{"f": "security.protocol=SSL\n" + line, `C:\certs\ca.pem`: certificate, "ca.pem": certificate}
-		c, err := Load(Sources{Files: []string{"f"}, read: mapReader(files)})
+		files := map[string]string{"f": "security.protocol=SSL\n" + line, path: readStore(t, "cert.pem")}
+		_, err := Load(Sources{Files: []string{"f"}, read: mapReader(files)})
 		require.NoError(t, err, line)
-		require.NotEmpty(t, c.CAProperty)
+	}
+}
+
+func TestSingleBackslashesInAJavaPathGetAHint(t *testing.T) {
+	for path, want := range map[string]string{
+		`C:\certs\ca.pem`: "C:certsca.pem: ",
+		`C:\new\ca.pem`:   "not a file path: it contains a line break or NUL",
+		`C:\users\ca.pem`: badEscape,
+	} {
+		_, err := Load(Sources{Files: []string{writeFile(t, "security.protocol=SSL\nssl.truststore.location="+path)}})
+		require.ErrorContains(t, err, ":2: ssl.truststore.location: "+want)
+		require.Contains(t, withHints(err), `; ssl.truststore.location is read with Java's escapes: write C:\certs as C:/certs or C:\\certs`)
 	}
 }
 

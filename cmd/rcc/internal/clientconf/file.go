@@ -21,7 +21,7 @@ func readFile(name string) ([]byte, fs.FileMode, error) {
 // readFunc has the signature of [readFile].
 type readFunc func(name string) ([]byte, fs.FileMode, error)
 
-// readOnce caches the results of read, because a pipe can be read only once.
+// readOnce caches the results of read, because two properties can name one pipe.
 func readOnce(read readFunc) readFunc {
 	type result struct {
 		data []byte
@@ -55,8 +55,11 @@ func (read readFunc) readText(name string) (string, fs.FileMode, error) {
 // checkFileName rejects a value that looks like file content rather than a path.
 // An error that quoted such a path could leak a private key.
 func checkFileName(name string) error {
-	if strings.Contains(name, "-----BEGIN") || strings.ContainsAny(name, "\n\r\x00") || len(name) > 4096 {
+	switch {
+	case strings.Contains(name, "-----BEGIN") || len(name) > 4096:
 		return errors.New("not a file path; for inline PEM, use the property that ends in .pem, .certificates, .certificate.chain or .key")
+	case strings.ContainsAny(name, "\n\r\x00"):
+		return errors.New("not a file path: it contains a line break or NUL")
 	}
 	return nil
 }

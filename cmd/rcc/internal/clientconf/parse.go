@@ -39,7 +39,7 @@ func parseFile(file string, rank int, text string, d dialect, r *problemList) []
 		}
 		line = joined.String() + line
 		if problem := s.parse(line, d); problem != "" {
-			r.addProblem(s, "", "%s", problem)
+			r.addProblem(s, s.describeAmbiguity(), "%s", problem)
 			continue
 		}
 		settings = append(settings, s)
@@ -76,7 +76,7 @@ func (s *setting) parse(line string, d dialect) string {
 		return "no key, want key=value"
 	}
 	s.key = quotableKey(key)
-	s.ambiguity = d.ambiguity(value)
+	s.ambiguity = d.ambiguity(key, value)
 	if d != dialectKcat || !strings.HasPrefix(key, "ssl.") { // OpenSSL takes paths and passwords as bytes
 		value = toUTF8(value)
 	}
@@ -87,6 +87,10 @@ func (s *setting) parse(line string, d dialect) string {
 		s.value, ok = unescape(value, d)
 	case dialectMixed:
 		s.value, ok = unescape(trimRight(value), d)
+		if isPath(key) && (!ok || strings.ContainsAny(s.value, "\t\n\r\f")) { // C:\users and C:\temp hold no escapes
+			s.value = kcatValue(key, value)
+			ok = true
+		}
 	}
 	if !ok {
 		return badEscape

@@ -43,7 +43,7 @@ func TestSpellingsAreSearchedOnlyForShownKeys(t *testing.T) {
 		require.Len(t, e.Problems, maxProblems)
 		require.Equal(t, maxProblems, e.Problems[maxProblems-1].Line)
 		require.True(t, strings.HasSuffix(e.Error(), "\nand 9980 more"))
-		require.LessOrEqual(t, searches, maxDialects*maxProblems)
+		require.LessOrEqual(t, searches, maxProblems)
 	}
 
 	others := numbered("enable.k%d=v\n", 10_000)

@@ -85,10 +85,13 @@ var pemBlock = regexp.MustCompile(`-----BEGIN ([A-Z0-9 ]+)-----([^-]*)-----END (
 
 var pemIndent = regexp.MustCompile(`(?m)^[ \t]+`)
 
-// inlinePEM restores the line breaks of a PEM property value. Line continuation
-// removes them; Java accepts the result, but encoding/pem does not.
+// pemEscapes is safe in every dialect, because PEM has no backslashes of its own.
+var pemEscapes = strings.NewReplacer(`\n`, "\n", `\r`, "\r", `\t`, "\t")
+
+// inlinePEM restores the line breaks of a PEM property value, which encoding/pem
+// needs. Line continuation removes them, and a value on one line has a literal \n.
 func inlinePEM(value string) []byte {
-	value = pemIndent.ReplaceAllString(value, "")
+	value = pemIndent.ReplaceAllString(pemEscapes.Replace(value), "")
 	return pemBlock.ReplaceAllFunc([]byte(value), func(block []byte) []byte {
 		parts := pemBlock.FindSubmatch(block)
 		return fmt.Appendf(nil, "\n-----BEGIN %s-----\n%s\n-----END %s-----\n", parts[1], bytes.Join(bytes.Fields(parts[2]), []byte("\n")), parts[3])

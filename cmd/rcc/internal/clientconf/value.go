@@ -1,6 +1,7 @@
 package clientconf
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 	"unicode"
@@ -65,6 +66,15 @@ func (s setting) describeCaveat() string {
 	return ""
 }
 
+// describeAmbiguity returns a message if another client would decode the value of
+// s differently, and "" otherwise.
+func (s setting) describeAmbiguity() string {
+	if s.ambiguity == "" {
+		return ""
+	}
+	return cmp.Or(s.key, "the value") + " " + s.ambiguity
+}
+
 // explainValues reports the caveat of each value: as the hint of the problems
 // that name its key, and otherwise as a warning. It adds how an ambiguous value
 // was decoded to those problems and to the login hint.
@@ -76,7 +86,7 @@ func (l *loader) explainValues() {
 		if caveat != "" {
 			l.config.warn("%s", hint)
 		} else if s.ambiguity != "" {
-			hint = s.key + " " + s.ambiguity
+			hint = s.describeAmbiguity()
 			if slices.Contains([]string{saslUsername, saslPassword, saslJaasConfig, oauthClientSecret}, name) {
 				l.config.LoginHint = hint
 			}
