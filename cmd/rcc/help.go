@@ -62,9 +62,11 @@ are escaped, unless -f writes to a file or pipe.
 "rcc -v" without a command prints the version.`
 
 const propertiesHelp = `-F reads client properties from a file, like kcat -F or Java's --command-config,
-and -X sets a single property. Both accept librdkafka and Java client names.
--b overrides -X, which overrides -F, which overrides RCC_BROKERS. Keep secrets
-in a file with mode 0600, because other users can see command lines.
+and -X sets one. Both accept librdkafka and Java names. -b overrides -X, which
+overrides -F, which overrides RCC_BROKERS. Keep secrets in a file with mode
+0600, because other users can see command lines.
+
+A file's keys decide what backslashes mean: docs/security.md#file-syntax.
 
 Examples:
   rcc consume orders -b kafka-1:9093 -F client.properties
@@ -85,7 +87,7 @@ consume needs it only if that many bytes can exceed a limit of its wait for a
 marker. See docs/consumer.md#omitted-transactions.
 
 Unused and unknown keys are errors with -X. In a file:
-  - A key that rcc does not use, such as acks, gets a note on stderr.
+  - An unused key, such as acks, gets a note.
   - A number outside franz-go's range gets the nearest value, and a note.
   - Credentials or stores that security.protocol does not use get a warning, or
     an error if the protocol is unset.
