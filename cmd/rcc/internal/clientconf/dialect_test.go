@@ -92,6 +92,19 @@ func TestInlinePEMDoesNotChangeTheDialect(t *testing.T) {
 	}
 }
 
+// One line that kcat cannot read gives the whole file Java's escapes.
+func TestEscapedTabInALoginGetsAWarning(t *testing.T) {
+	const login = plainLogin + "sasl.password=b\nsasl.username=corp\\tom\n"
+	c, err := load(login + "client.id = me")
+	require.NoError(t, err)
+	require.Len(t, c.Warnings, 1)
+	require.Contains(t, c.Warnings[0], "sasl.username has a tab or line break, because it is read with Java's escapes")
+
+	c, err = load(login + "client.id=me")
+	require.NoError(t, err)
+	require.Empty(t, c.Warnings)
+}
+
 func TestWindowsPaths(t *testing.T) {
 	const mixed = "sasl.username = a\n"
 	for line, path := range map[string]string{

@@ -87,7 +87,7 @@ func (s *setting) parse(line string, d dialect) string {
 		s.value, ok = unescape(value, d)
 	case dialectMixed:
 		s.value, ok = unescape(trimRight(value), d)
-		if isPath(key) && (!ok || strings.ContainsAny(s.value, "\t\n\r\f")) { // C:\users and C:\temp hold no escapes
+		if isPath(key) && (!ok || strings.ContainsAny(s.value, escapedControls)) { // C:\users and C:\temp hold no escapes
 			s.value = kcatValue(key, value)
 			ok = true
 		}
@@ -143,6 +143,9 @@ func parseArgument(argument string, rank int, r *problemList) (setting, bool) {
 }
 
 const badEscape = `\u needs four hexadecimal digits`
+
+// escapedControls lists the control characters that have an escape.
+const escapedControls = "\t\n\r\f"
 
 // simpleEscapes maps the character after a backslash to its unescaped value.
 var simpleEscapes = map[byte]byte{

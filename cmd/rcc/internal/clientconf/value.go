@@ -90,6 +90,9 @@ func (l *loader) explainValues() {
 			if slices.Contains([]string{saslUsername, saslPassword, saslJaasConfig, oauthClientSecret}, name) {
 				l.config.LoginHint = hint
 			}
+			if slices.Contains([]string{saslUsername, saslPassword, oauthClientSecret}, name) && strings.ContainsAny(s.value, escapedControls) {
+				l.config.warn("%s has a tab or line break, because it %s", s.key, s.ambiguity)
+			}
 		}
 		for i, p := range l.problems {
 			own := p.Key == s.key && p.rank == s.rank && p.Line == s.line
