@@ -85,10 +85,13 @@ var pemBlock = regexp.MustCompile(`-----BEGIN ([A-Z0-9 ]+)-----([^-]*)-----END (
 
 var pemIndent = regexp.MustCompile(`(?m)^[ \t]+`)
 
-// inlinePEM restores the line breaks of a PEM property value. Line continuation
-// removes them; Java accepts the result, but encoding/pem does not.
+// pemEscapes is safe in every dialect, because PEM has no backslashes of its own.
+var pemEscapes = strings.NewReplacer(`\n`, "\n", `\r`, "\r", `\t`, "\t")
+
+// inlinePEM restores the line breaks of a PEM property value, which encoding/pem
+// needs. Line continuation removes them, and a value on one line has a literal \n.
 func inlinePEM(value string) []byte {
-	value = pemIndent.ReplaceAllString(value, "")
+	value = pemIndent.ReplaceAllString(pemEscapes.Replace(value), "")
 	return pemBlock.ReplaceAllFunc([]byte(value), func(block []byte) []byte {
 		parts := pemBlock.FindSubmatch(block)
 		return fmt.Appendf(nil, "\n-----BEGIN %s-----\n%s\n-----END %s-----\n", parts[1], bytes.Join(bytes.Fields(parts[2]), []byte("\n")), parts[3])
@@ -96,12 +99,15 @@ func inlinePEM(value string) []byte {
 }
 
 // decodePEM returns a PEM file in the encoding and layout that encoding/pem
-// reads, and any other file unchanged.
-func decodePEM(data []byte) []byte {
-	if text, err := textfile.Decode(data); err == nil && strings.Contains(text, "-----BEGIN ") {
-		return inlinePEM(text)
+// reads, and any other file unchanged. It fails for PEM in unreadable UTF-16.
+func decodePEM(data []byte) ([]byte, error) {
+	switch text, err := textfile.Decode(data); {
+	case strings.Contains(text, "-----BEGIN "):
+		return inlinePEM(text), nil
+	case bytes.Contains(data, []byte("-\x00B\x00E\x00G\x00I\x00N")): // a binary store is no text either, but lacks this
+		return data, err
 	}
-	return data
+	return data, nil
 }
 
 // pemKey parses the first private key in PEM data.

@@ -14,6 +14,8 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"example.com/readcommitted/cmd/rcc/internal/keystore"
 )
 
 const storePassword = "fixture-password"
@@ -206,7 +208,7 @@ func TestTruncatedStores(t *testing.T) {
 	for _, name := range []string{"openssl.p12", "keystore.p12", "truststore.p12"} {
 		whole := []byte(readStore(t, name))
 		for n := range whole {
-			_, err := parsePKCS12(whole[:n], newDecrypter(storePassword))
+			_, err := keystore.ParsePKCS12(whole[:n], keystore.NewDecrypter(storePassword))
 			require.Error(t, err)
 		}
 	}
@@ -224,19 +226,15 @@ func TestTruncatedStores(t *testing.T) {
 	}
 }
 
-// A corrupt byte in an encrypted key must not cause a panic or unbounded work,
-// or leak the password.
-func TestCorruptKeys(t *testing.T) {
-	for _, name := range []string{"aes256.pem", "des3-sha1.pem", "pbes1.pem"} {
-		whole := pemBytes(t, readStore(t, name))
-		for i := range whole {
-			corrupt := append([]byte(nil), whole...)
-			corrupt[i] ^= 0x10
-			plain, problem := decryptKey(corrupt, storePassword)
-			if problem != nil {
-				require.False(t, strings.Contains(problem.text, storePassword))
-				require.Nil(t, plain)
-			}
+func TestUnreadableUTF16IsNamed(t *testing.T) {
+	whole := utf16LE(readStore(t, "cert.pem"))
+	for text, want := range map[string]string{whole[2:]: "UTF-16 without a byte order mark", whole[:len(whole)-1]: "truncated or corrupt UTF-16"} {
+		path := writeFile(t, text)
+		for _, argument := range []string{"ssl.ca.location=" + path, "ssl.ca.location=" + filepath.Dir(path), "ssl.truststore.location=" + path} {
+			_, err := loadTLS(argument)
+			require.ErrorContains(t, err, want, argument)
 		}
 	}
+	_, err := load(utf16LE("client.id=me\n")[2:])
+	require.ErrorContains(t, err, "UTF-16 without a byte order mark")
 }
