@@ -61,7 +61,7 @@ func readKnownFailing(file, noun string, findID func(word string) string) (known
 		if id == "" {
 			return nil, nil, &cli.UsageError{Err: fmt.Errorf("%s, line %d: unknown %s %q", file, number, noun, escape.Excerpt(word, maxWordBytes)), Hint: "write one " + noun + " per line: ID # reason"}
 		}
-		known[id] = escape.Excerpt(strings.TrimSpace(reason), maxReasonBytes)
+		known[id] = escape.Excerpt(strings.TrimSpace(textfile.ToUTF8(reason)), maxReasonBytes)
 		if flaky {
 			mayPass = append(mayPass, id)
 		}

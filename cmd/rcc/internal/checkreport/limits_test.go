@@ -87,3 +87,9 @@ func TestLongTextOfAReportIsNotRepeated(t *testing.T) {
 	report.Judgement.Expected = []string{"A-01", "A-01"}
 	require.Equal(t, []string{"A-01: why"}, NewStatement(report, &Implementation{}).KnownFailing)
 }
+
+func TestKnownFailingReasonInLatin1(t *testing.T) {
+	known, _, err := ReadKnownFailing(fileWith(t, "D-01 # non g\xe9r\xe9\n"))
+	require.NoError(t, err)
+	require.Equal(t, map[string]string{"D-01": "non géré"}, known)
+}

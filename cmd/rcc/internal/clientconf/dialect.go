@@ -4,8 +4,6 @@ import (
 	"regexp"
 	"strings"
 	"unicode/utf8"
-
-	"golang.org/x/text/encoding/charmap"
 )
 
 // dialect is a syntax of properties files. The dialects differ in the meaning of
@@ -69,16 +67,6 @@ func kcatValue(key, value string) string {
 		return kcatJaas.ReplaceAllString(strings.ReplaceAll(value, `\`, `\\`), `$1 username="$2" password="$3";`)
 	}
 	return value
-}
-
-// toUTF8 converts text that is not UTF-8 from ISO-8859-1, the encoding of Java
-// properties files.
-func toUTF8(text string) string {
-	if utf8.ValidString(text) {
-		return text
-	}
-	text, _ = charmap.ISO8859_1.NewDecoder().String(text) // every byte is valid
-	return text
 }
 
 // isPath reports whether the value of a property is a file path.

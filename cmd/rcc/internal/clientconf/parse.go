@@ -4,6 +4,8 @@ import (
 	"strconv"
 	"strings"
 	"unicode/utf16"
+
+	"example.com/readcommitted/cmd/rcc/internal/textfile"
 )
 
 // setting is a property with its source location.
@@ -64,7 +66,7 @@ func (s *setting) parse(line string, d dialect) string {
 		return `line continuation at end of file; write \\ for a literal backslash`
 	}
 	key, value, separated := cutKey(line)
-	key, ok := unescape(toUTF8(key), d)
+	key, ok := unescape(textfile.ToUTF8(key), d)
 	if !ok {
 		return badEscape
 	}
@@ -78,7 +80,7 @@ func (s *setting) parse(line string, d dialect) string {
 	s.key = quotableKey(key)
 	s.ambiguity = d.ambiguity(key, value)
 	if d != dialectKcat || !strings.HasPrefix(key, "ssl.") { // OpenSSL takes paths and passwords as bytes
-		value = toUTF8(value)
+		value = textfile.ToUTF8(value)
 	}
 	switch d {
 	case dialectKcat:

@@ -78,7 +78,7 @@ func (l *loader) provide(provider, path, key string) (string, error) {
 		return l.provideVariable(key, prefix+".param.allowlist.pattern")
 	case "DirectoryConfigProvider":
 		text, err := l.readAllowed(filepath.Join(path, key), allowedPaths)
-		return strings.TrimRight(toUTF8(text), "\n"), err
+		return strings.TrimRight(textfile.ToUTF8(text), "\n"), err
 	case "FileConfigProvider":
 		text, err := l.readAllowed(path, allowedPaths)
 		if err != nil {

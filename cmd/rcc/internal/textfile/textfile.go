@@ -5,7 +5,9 @@ import (
 	"bytes"
 	"errors"
 	"strings"
+	"unicode/utf8"
 
+	"golang.org/x/text/encoding/charmap"
 	"golang.org/x/text/encoding/unicode"
 	"golang.org/x/text/transform"
 )
@@ -30,4 +32,13 @@ func Decode(data []byte) (string, error) {
 		return "", errNUL
 	}
 	return lineEnds.Replace(string(text)), nil
+}
+
+// ToUTF8 converts text that is not UTF-8 from ISO-8859-1, the encoding of Java's properties files.
+func ToUTF8(text string) string {
+	if utf8.ValidString(text) {
+		return text
+	}
+	text, _ = charmap.ISO8859_1.NewDecoder().String(text) // every byte is valid
+	return text
 }
