@@ -63,30 +63,18 @@ func (txn *openTxn) first() int64 {
 	return min(txn.delivered, txn.dropped)
 }
 
-// Observe records the next batch and the verdict applied to it, and reports
-// whether the batch proves an earlier verdict wrong. The anomaly is [Leaked] for
-// an abort marker after delivered data, and [Contradicted] for a commit marker
-// after dropped data. Its Offset is the base offset of the first affected batch;
-// FirstOffset and Batch are -1.
+// ObserveAll records the next batches and the verdicts applied to them. It appends an
+// anomaly to dst for each batch that proves an earlier verdict wrong, and returns the result.
+// The anomaly is [Leaked] for an abort marker after delivered data, and [Contradicted] for
+// a commit marker after dropped data. Its Offset is the base offset of the first affected
+// batch, Batch is the marker's index in batches, and FirstOffset is -1.
 //
-// It also reports [Unmarked], which shows only that a verdict may be wrong. If a marker
-// causes that and another anomaly, only [Audit.ObserveAll] returns both.
+// It also reports [Unmarked], which shows only that a verdict may be wrong. One marker
+// can cause that and another anomaly.
 //
 // [Response] corrects the verdicts for data that arrives together with its
 // marker. If the verdicts come from a Response, Leaked and Contradicted are
 // therefore about data from earlier responses.
-func (a *Audit) Observe(b Batch, v Verdict) (Anomaly, bool) {
-	var found [1]Anomaly
-	if len(a.ObserveAll(found[:0], []Batch{b}, []Verdict{v})) == 0 {
-		return Anomaly{}, false
-	}
-	found[0].Batch = -1
-	return found[0], true
-}
-
-// ObserveAll is like calling [Audit.Observe] for each batch and its verdict, but
-// faster. It appends the anomalies to dst, with Batch set to the marker's index in
-// batches, and returns the result.
 func (a *Audit) ObserveAll(dst []Anomaly, batches []Batch, verdicts []Verdict) []Anomaly {
 	for i := range batches {
 		b := &batches[i]

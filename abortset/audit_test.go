@@ -73,8 +73,7 @@ func TestAudit(t *testing.T) {
 				}
 				b := parseBatches(t, strings.TrimRight(word, "+"))[0]
 				b.ProducerEpoch = int16(strings.Count(word, "+"))
-				if anomaly, wrong := a.Observe(b, v); wrong {
-					require.Equal(t, -1, anomaly.Batch)
+				if anomaly, wrong := observeOne(&a, b, v); wrong {
 					found = append(found, anomaly)
 				}
 			}
@@ -169,7 +168,7 @@ func TestAuditToleratesCompaction(t *testing.T) {
 func audit(a *abortset.Audit, r *abortset.Response, found []abortset.Anomaly, batches []abortset.Batch, list []abortset.AbortedTransaction) []abortset.Anomaly {
 	verdicts, _ := r.Judge(batches, list)
 	for i, b := range batches {
-		if anomaly, wrong := a.Observe(b, verdicts[i]); wrong {
+		if anomaly, wrong := observeOne(a, b, verdicts[i]); wrong {
 			found = append(found, anomaly)
 		}
 	}
@@ -181,7 +180,7 @@ func TestAuditLimitsTrackedProducers(t *testing.T) {
 	const producers = 20_000
 	var a abortset.Audit
 	observe := func(offset int, id int, kind abortset.Kind) bool {
-		_, wrong := a.Observe(abortset.Batch{BaseOffset: int64(offset), LastOffset: int64(offset), ProducerID: int64(id), Kind: kind}, abortset.Deliver)
+		_, wrong := observeOne(&a, abortset.Batch{BaseOffset: int64(offset), LastOffset: int64(offset), ProducerID: int64(id), Kind: kind}, abortset.Deliver)
 		return wrong
 	}
 	for i := range producers {
@@ -216,4 +215,14 @@ func TestObserveAllAppendsWithIndexOfMarker(t *testing.T) {
 		{Kind: abortset.Contradicted, ProducerID: 2, Offset: 1, FirstOffset: -1, Batch: 2},
 		{Kind: abortset.Leaked, ProducerID: 1, Offset: 0, FirstOffset: -1, Batch: 3},
 	}, a.ObserveAll([]abortset.Anomaly{earlier}, parseBatches(t, "T1@0 T2@1 C2@2 A1@3"), verdicts))
+}
+
+// observeOne returns the first anomaly of a batch. Its Batch is -1, since an index in a call of one batch says nothing.
+func observeOne(a *abortset.Audit, b abortset.Batch, v abortset.Verdict) (abortset.Anomaly, bool) {
+	found := a.ObserveAll(nil, []abortset.Batch{b}, []abortset.Verdict{v})
+	if len(found) == 0 {
+		return abortset.Anomaly{}, false
+	}
+	found[0].Batch = -1
+	return found[0], true
 }

@@ -3,6 +3,7 @@ package abortset_test
 import (
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"testing"
 
 	"example.com/readcommitted/abortset"
@@ -98,12 +99,11 @@ func BenchmarkAudit(b *testing.B) {
 	for _, producers := range []int{1, 10, 50} {
 		b.Run(fmt.Sprintf("batches=100/producers=%d", producers), func(b *testing.B) {
 			log := benchLog(100, producers, abortset.Commit)
+			verdicts := slices.Repeat([]abortset.Verdict{abortset.Deliver}, len(log))
 			var a abortset.Audit
 			b.ReportAllocs()
 			for b.Loop() {
-				for _, batch := range log {
-					a.Observe(batch, abortset.Deliver)
-				}
+				a.ObserveAll(nil, log, verdicts)
 			}
 			b.ReportMetric(float64(b.Elapsed().Nanoseconds())/float64(b.N*len(log)), "ns/batch")
 		})

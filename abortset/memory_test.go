@@ -58,7 +58,7 @@ func TestReuseDoesNotAllocate(t *testing.T) {
 			var a Audit
 			require.Zero(t, testing.AllocsPerRun(20, func() {
 				for _, b := range test.batches {
-					a.Observe(b, Deliver)
+					observeDelivered(&a, b)
 				}
 			}), "Audit")
 		})
@@ -100,7 +100,7 @@ func TestAuditReleasesALargeTable(t *testing.T) {
 	for producers, slots := range map[int]int{maxRetained: 2 * maxRetained, maxRetained + 1: 0} {
 		var a Audit
 		for i := range producers {
-			a.Observe(Batch{BaseOffset: int64(i), LastOffset: int64(i), ProducerID: int64(i), Kind: Transactional}, Deliver)
+			observeDelivered(&a, Batch{BaseOffset: int64(i), LastOffset: int64(i), ProducerID: int64(i), Kind: Transactional})
 		}
 		a.Clear()
 		require.Len(t, a.open.slots, slots)
@@ -111,7 +111,7 @@ func TestAuditOfSequentialTransactionsStaysSmall(t *testing.T) {
 	var a Audit
 	for i, b := range manyBatches(30, 1) {
 		b.ProducerID = int64(i / 3)
-		a.Observe(b, Deliver)
+		observeDelivered(&a, b)
 	}
 	require.Len(t, a.open.slots, 2)
 }
@@ -124,12 +124,17 @@ func TestAuditShrinksAtAGapAfterAPeak(t *testing.T) {
 		if i >= peak {
 			kind = Commit
 		}
-		a.Observe(Batch{BaseOffset: i, LastOffset: i, ProducerID: i % peak, Kind: kind}, Deliver)
+		observeDelivered(&a, Batch{BaseOffset: i, LastOffset: i, ProducerID: i % peak, Kind: kind})
 	}
 	a.Clear()
 	require.Greater(t, len(a.open.slots), peak, "an empty table costs nothing to clear")
 	for _, offset := range []int64{2 * peak, 2*peak + 2} {
-		a.Observe(Batch{BaseOffset: offset, LastOffset: offset, Kind: Transactional}, Deliver)
+		observeDelivered(&a, Batch{BaseOffset: offset, LastOffset: offset, Kind: Transactional})
 	}
 	require.Len(t, a.open.slots, 2)
+}
+
+func observeDelivered(a *Audit, b Batch) {
+	var found [2]Anomaly // on the stack, for the tests that count allocations
+	a.ObserveAll(found[:0], []Batch{b}, []Verdict{Deliver})
 }

@@ -150,7 +150,7 @@ func TestInvalidOffsetsDoNotPanic(t *testing.T) {
 	verdicts, _ := r.Judge(batches, list)
 	require.Len(t, verdicts, len(batches))
 	for i, v := range setVerdicts(&s, batches, list) {
-		a.Observe(batches[i], v)
+		observeOne(&a, batches[i], v)
 	}
 }
 

@@ -1,9 +1,6 @@
 package conformance
 
 import (
-	"fmt"
-	"strings"
-
 	"example.com/readcommitted/conformance/internal/harness"
 )
 
@@ -58,29 +55,6 @@ const (
 
 // Profiles lists all profiles, starting with the smallest.
 var Profiles = []Profile{Smoke, Standard, Extended, Destructive, Soak, Share, Replicas, Leaderless}
-
-// ParseProfile returns the profile with the given name, ignoring case.
-func ParseProfile(name string) (Profile, error) {
-	for _, p := range Profiles {
-		if strings.EqualFold(string(p), name) {
-			return p, nil
-		}
-	}
-	return "", fmt.Errorf("profile %q: want smoke, standard, extended, destructive, soak, share, replicas or leaderless", name)
-}
-
-// Level is the transaction version that a scenario's producers use. Version 1
-// uses AddPartitionsToTxn and EndTxn up to v4. Version 2 uses Produce v12 and
-// EndTxn v5 (KIP-890).
-type Level int16
-
-// Transaction versions.
-const (
-	TV1 Level = 1
-	TV2 Level = 2
-)
-
-func (l Level) String() string { return harness.TxnVersion(l).String() }
 
 // Subject identifies the component at fault in a finding.
 type Subject string

@@ -30,8 +30,6 @@ func TestConstantsMatchHarness(t *testing.T) {
 	require.EqualValues(t, HarmRecords, harness.HarmRecords)
 	require.EqualValues(t, HarmStall, harness.HarmStall)
 	require.EqualValues(t, HarmOther, harness.HarmOther)
-	require.EqualValues(t, TV1, harness.TV1)
-	require.EqualValues(t, TV2, harness.TV2)
 	require.EqualValues(t, OfCluster, harness.SubjectCluster)
 	require.EqualValues(t, OfChecker, harness.SubjectChecker)
 	require.Equal(t, ReasonAbsent, harness.ReasonUnsupportedAPI)

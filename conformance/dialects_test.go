@@ -243,7 +243,7 @@ func (s dialectStack) requireKilled(t *testing.T, c *kafkatest.Cluster, m mutant
 	opts := s.start(t, c, m.NewFault()).Options()
 	slow := max(0.2, cmp.Or(m.TimeoutScale, 1)) // on a busy machine, less is too short to create a topic
 	report := runWithOptions(t, opts, opts, Config{Select: slices.Concat(m.Kills, m.Warns), Seed: 1, Slow: slow})
-	if m.RequiresTV2 && report.Cluster.Level != TV2.String() {
+	if m.RequiresTV2 && report.Cluster.Level != "TV2" {
 		t.Skip("this mutant requires transaction version 2")
 	}
 	for _, r := range report.Results {

@@ -120,8 +120,6 @@ func TestScenarioPrerequisites(t *testing.T) {
 	require.True(t, Find("R-04").TakesBrokersAway())
 	require.True(t, Find("M-07").NeedsAdmin())
 	require.False(t, Find("A-01").NeedsAdmin())
-	require.True(t, Find("R-04").Built())
-	require.True(t, Find("X-05").Built())
 }
 
 func TestForeignLeftoverHasNoRunID(t *testing.T) {

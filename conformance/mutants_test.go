@@ -96,7 +96,7 @@ func requireKilled(t *testing.T, c *kafkatest.Cluster, m mutant.Mutant) {
 	for run := 0; run < m.ExtraRuns && !slices.ContainsFunc(report.Results, killed); run++ {
 		report = runMutant(t, c, m, config)
 	}
-	if m.RequiresTV2 && report.Cluster.Level != TV2.String() {
+	if m.RequiresTV2 && report.Cluster.Level != "TV2" {
 		t.Skip("this mutant requires transaction version 2")
 	}
 	if report.Results[0].Reason == ReasonNoShareGroups {

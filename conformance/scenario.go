@@ -37,6 +37,3 @@ func (s *Scenario) TakesBrokersAway() bool { return s.impl.NeedsHook() }
 
 // NeedsAdmin reports whether the scenario needs [Config.AllowAdmin].
 func (s *Scenario) NeedsAdmin() bool { return s.impl.NeedsAdmin() }
-
-// Built reports whether the scenario is implemented, which all scenarios are.
-func (s *Scenario) Built() bool { return s.impl.Run != nil || len(s.impl.Repeats) > 0 }
