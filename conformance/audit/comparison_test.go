@@ -159,7 +159,7 @@ func TestRandomCompaction(t *testing.T) {
 		for _, f := range result.Findings {
 			require.Contains(t, f.Observed, fmt.Sprintf("[%d] lack it", node))
 			require.Equal(t, f.Broker != int32(node), strings.Contains(f.Observed, "cannot tell"))
-			require.Equal(t, f.Broker != int32(node), slices.Contains(f.SuspectBrokers(), int32(node)))
+			require.Equal(t, f.Broker != int32(node), slices.Contains(f.Suspects, int32(node)))
 			require.Contains(t, f.Observed, "races with the cleaner")
 			require.NotContains(t, result.PassedReplicas, int32(node))
 		}

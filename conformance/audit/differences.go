@@ -61,7 +61,7 @@ func (c *comparison) reportDivergence(ctx context.Context, offset int64, copies 
 	}
 	slices.Sort(suspects)
 	if err := c.result.add(Finding{
-		Rule: "AU2", Broker: c.logs[k].replica, Offset: offset, Consequence: differentRecords, See: seeDifferent, Suspects: &suspects,
+		Rule: "AU2", Broker: c.logs[k].replica, Offset: offset, Consequence: differentRecords, See: seeDifferent, Suspects: suspects,
 		Expected: "replicas hold the same record or marker at an offset", Observed: strings.Join(observed, "; "),
 	}); err != nil {
 		return err

@@ -121,7 +121,7 @@ func (c *comparison) describeLoneRecord(r loneRecord, holders, lacking []int32, 
 	}
 	if holder := c.logs[r.holder]; compacted && holder.gapEnd > r.offset && (r.hasValue || r.transactional) {
 		f.Broker = holder.replica
-		f.Suspects = new(slices.Sorted(slices.Values(slices.Concat(holders, lacking))))
+		f.Suspects = slices.Sorted(slices.Values(slices.Concat(holders, lacking)))
 		f.Observed += ", but the holders may instead have missed a tombstone or an abort marker, so this record cannot tell which side is right"
 	}
 	return f

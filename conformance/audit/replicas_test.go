@@ -129,7 +129,7 @@ func TestNoSideOfAnOpenDifferenceHasPassed(t *testing.T) {
 	r := replicate(func() broker { return holding(nil) })
 	r.brokers[2] = holding(log{put(0, "k")})
 	result := r.audit(t, true, 0, 20)
-	require.Equal(t, []int32{0, 1, 2}, result.Findings[0].SuspectBrokers())
+	require.Equal(t, []int32{0, 1, 2}, result.Findings[0].Suspects)
 	require.Empty(t, result.PassedReplicas)
 }
 

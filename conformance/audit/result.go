@@ -80,21 +80,12 @@ type Finding struct {
 	See string `json:"see,omitempty"`
 	// Suspects is set if replicas differ, and the audit cannot tell which side is wrong. It lists
 	// the brokers of both sides. Broker is then only one of them, and may be healthy.
-	// It is a pointer so that findings stay comparable.
-	Suspects *[]int32 `json:"suspects,omitempty"`
-}
-
-// SuspectBrokers returns the brokers in Suspects, or nil.
-func (f Finding) SuspectBrokers() []int32 {
-	if f.Suspects == nil {
-		return nil
-	}
-	return *f.Suspects
+	Suspects []int32 `json:"suspects,omitempty"`
 }
 
 // names reports whether a broker is or may be the faulty one.
 func (f Finding) names(broker int32) bool {
-	return f.Broker == broker || slices.Contains(f.SuspectBrokers(), broker)
+	return f.Broker == broker || slices.Contains(f.Suspects, broker)
 }
 
 // KnownFault is a fault of Apache Kafka.

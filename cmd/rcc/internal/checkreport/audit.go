@@ -156,8 +156,8 @@ func auditDetails(partitions []audit.Result, width int) string {
 		for k, f := range slices.Concat(p.Findings, p.TransientFindings) {
 			b := Block{Width: width}
 			subject := fmt.Sprint("broker ", f.Broker)
-			if len(f.SuspectBrokers()) > 0 {
-				subject = fmt.Sprintf("brokers %v differ", f.SuspectBrokers())
+			if len(f.Suspects) > 0 {
+				subject = fmt.Sprintf("brokers %v differ", f.Suspects)
 			} else if isUnwritten(f) {
 				subject = "all replicas"
 			}

@@ -75,7 +75,7 @@ func (r faultyReplica) nextCommand() string {
 // replicaTable formats a row for each faulty replica, or returns "".
 func (r *Audit) replicaTable() string {
 	replicas := r.faultyReplicas(func(f audit.Finding) []int32 {
-		if len(f.SuspectBrokers()) > 0 || isUnwritten(f) {
+		if len(f.Suspects) > 0 || isUnwritten(f) {
 			return nil
 		}
 		return []int32{f.Broker}
@@ -85,7 +85,7 @@ func (r *Audit) replicaTable() string {
 
 // suspectTable is like replicaTable for both sides of the differences that prove neither wrong.
 func (r *Audit) suspectTable() string {
-	replicas := r.faultyReplicas(audit.Finding.SuspectBrokers)
+	replicas := r.faultyReplicas(func(f audit.Finding) []int32 { return f.Suspects })
 	return formatReplicas("These replicas differ, and the audit cannot tell which side is right.\n", replicas)
 }
 

@@ -37,7 +37,7 @@ rcc check audit: `)
 
 func TestAuditCallsNoSuspectFaulty(t *testing.T) {
 	r := NewAudit(nil, []audit.Result{{
-		Window: audit.Window{Topic: "a"}, Leader: new(int32(1)), Findings: []audit.Finding{{Broker: 1, Rule: "AU2", Offset: 5, Suspects: &[]int32{1, 2}}},
+		Window: audit.Window{Topic: "a"}, Leader: new(int32(1)), Findings: []audit.Finding{{Broker: 1, Rule: "AU2", Offset: 5, Suspects: []int32{1, 2}}},
 	}}, time.Now(), "", false)
 	var md strings.Builder
 	require.NoError(t, r.writeMarkdown(&md))
