@@ -66,7 +66,7 @@ const (
 )
 
 // OfClient returns the subject for the named consumer under test.
-func OfClient(name string) Subject { return Subject(harness.SubjectConsumer(name)) }
+func OfClient(name string) Subject { return Subject(harness.OfClient(name)) }
 
 // includes reports whether p runs the scenarios whose smallest profile is other.
 func (p Profile) includes(other Profile) bool {

@@ -42,15 +42,15 @@ func newResult(r harness.Result) Result {
 	return Result{
 		ID: r.ID, Name: r.Name, Class: Class(r.Class), Outcome: Outcome(r.Outcome),
 		Reason: r.Reason, Detail: r.Detail, Cause: r.Cause, Duration: r.Duration,
-		Levels: r.TxnVersions, Facts: r.Notes, Flaky: r.Flaky, TimedOut: r.TimedOut, Throttled: r.Throttled, Seed: r.Seed,
-		Made: (*Footprint)(r.Footprint), Judged: r.InvariantChecks,
+		Levels: r.Levels, Facts: r.Facts, Flaky: r.Flaky, TimedOut: r.TimedOut, Throttled: r.Throttled, Seed: r.Seed,
+		Made: (*Footprint)(r.Made), Judged: r.Judged,
 		Findings: convertAll(r.Findings, newFinding), Logs: convertAll(r.Logs, encodeLog),
 	}
 }
 
 func newFinding(f harness.Finding) Finding {
 	out := Finding{
-		Subject: Subject(f.Subject), Outcome: Outcome(f.Outcome), Harm: Harm(f.Harm), Invariant: f.Invariant, Level: f.TxnVersion,
+		Subject: Subject(f.Subject), Outcome: Outcome(f.Outcome), Harm: Harm(f.Harm), Invariant: f.Invariant, Level: f.Level,
 		Requirement: f.Requirement, Consequence: f.Consequence, Expected: f.Expected, Observed: f.Observed,
 		Topic: f.Topic, Partition: f.Partition, Offset: f.Offset, Repeated: f.Repeated,
 		Log: f.Log, Exchanges: f.Exchanges, Bytes: f.Bytes, Answers: convertAll(f.Fetches, encodeResponse),
@@ -63,7 +63,7 @@ func newFinding(f harness.Finding) Finding {
 
 // adaptClient wraps a client for the harness. The wrappers implement the optional
 // Replayer and Seeker interfaces only if the wrapped values do.
-func adaptClient(c Client) harness.Consumer {
+func adaptClient(c Client) harness.Client {
 	if replayer, ok := c.(Replayer); ok {
 		return replayerAdapter{clientAdapter{c}, replayer}
 	}
@@ -72,7 +72,7 @@ func adaptClient(c Client) harness.Consumer {
 
 type clientAdapter struct{ Client }
 
-func (a clientAdapter) Open(ctx context.Context, from harness.Assignment) (harness.ConsumerSession, error) {
+func (a clientAdapter) Open(ctx context.Context, from harness.Assignment) (harness.Session, error) {
 	session, err := a.Client.Open(ctx, Assignment(from))
 	if err != nil {
 		return nil, err
@@ -88,20 +88,20 @@ type replayerAdapter struct {
 	replayer Replayer
 }
 
-func (a replayerAdapter) Replay(from harness.Assignment, resp *kmsg.FetchResponseTopicPartition) ([]harness.Record, error) {
+func (a replayerAdapter) Replay(from harness.Assignment, resp *kmsg.FetchResponseTopicPartition) ([]harness.Delivered, error) {
 	records, err := a.replayer.Replay(Assignment(from), resp)
 	return convertAll(records, harnessRecord), err
 }
 
 type sessionAdapter struct{ Session }
 
-func (a sessionAdapter) Next(ctx context.Context) ([]harness.Record, error) {
+func (a sessionAdapter) Next(ctx context.Context) ([]harness.Delivered, error) {
 	records, err := a.Session.Next(ctx)
 	return convertAll(records, harnessRecord), err
 }
 
-func (a sessionAdapter) State() harness.ConsumerState {
-	return harness.ConsumerState(a.Session.State())
+func (a sessionAdapter) State() harness.State {
+	return harness.State(a.Session.State())
 }
 
 type seekerAdapter struct {
@@ -111,4 +111,4 @@ type seekerAdapter struct {
 
 func (a seekerAdapter) SeekTo(offset int64) { a.seeker.SeekTo(offset) }
 
-func harnessRecord(d Delivered) harness.Record { return harness.Record(d) }
+func harnessRecord(d Delivered) harness.Delivered { return harness.Delivered(d) }

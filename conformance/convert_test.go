@@ -30,16 +30,16 @@ func TestConstantsMatchHarness(t *testing.T) {
 	require.EqualValues(t, HarmRecords, harness.HarmRecords)
 	require.EqualValues(t, HarmStall, harness.HarmStall)
 	require.EqualValues(t, HarmOther, harness.HarmOther)
-	require.EqualValues(t, OfCluster, harness.SubjectCluster)
-	require.EqualValues(t, OfChecker, harness.SubjectChecker)
-	require.Equal(t, ReasonAbsent, harness.ReasonUnsupportedAPI)
+	require.EqualValues(t, OfCluster, harness.OfCluster)
+	require.EqualValues(t, OfChecker, harness.OfChecker)
+	require.Equal(t, ReasonAbsent, harness.ReasonAbsent)
 	require.Equal(t, ReasonNotAuthorized, harness.ReasonNotAuthorized)
-	require.Equal(t, ReasonRefused, harness.ReasonConfigRejected)
+	require.Equal(t, ReasonRefused, harness.ReasonRefused)
 	require.Equal(t, ReasonFewBrokers, harness.ReasonFewBrokers)
 	require.Equal(t, ReasonNoFollower, harness.ReasonNoFollower)
 	require.Equal(t, ReasonNoHook, harness.ReasonNoHook)
 	require.Equal(t, ReasonNoAdmin, harness.ReasonNoAdmin)
-	require.Equal(t, ReasonNoLevel, harness.ReasonNoTV2)
+	require.Equal(t, ReasonNoLevel, harness.ReasonNoLevel)
 	require.Equal(t, ReasonProfile, harness.ReasonProfile)
 	require.Equal(t, ReasonNoClient, harness.ReasonNoClient)
 	require.Equal(t, ReasonMaxTime, harness.ReasonMaxTime)
@@ -62,10 +62,10 @@ func TestConstantsMatchHarness(t *testing.T) {
 func TestConversionsSetEveryField(t *testing.T) {
 	result := newResult(harness.Result{
 		ID: "x", Name: "x", Class: harness.Must, Outcome: harness.Fail, Reason: "x", Detail: "x", Cause: "x",
-		Duration: 1, TxnVersions: []string{"x"}, Notes: []string{"x"}, Flaky: true, TimedOut: true, Throttled: 1, Seed: 1,
-		Footprint: &harness.Footprint{}, Logs: []*model.Log{{}}, InvariantChecks: map[string]int{},
+		Duration: 1, Levels: []string{"x"}, Facts: []string{"x"}, Flaky: true, TimedOut: true, Throttled: 1, Seed: 1,
+		Made: &harness.Footprint{}, Logs: []*model.Log{{}}, Judged: map[string]int{},
 		Findings: []harness.Finding{{
-			Subject: "x", Outcome: harness.Fail, Harm: "x", Invariant: "x", TxnVersion: "x", Requirement: "x", Consequence: "x",
+			Subject: "x", Outcome: harness.Fail, Harm: "x", Invariant: "x", Level: "x", Requirement: "x", Consequence: "x",
 			Expected: "x", Observed: "x", Topic: "x", Partition: 1, Offset: 1, Log: "x", Repeated: 1,
 			Exchanges: []string{"x"}, Bytes: []byte{1}, Fetches: []*model.FetchObservation{{}}, Ends: &model.EndOffsets{},
 		}},

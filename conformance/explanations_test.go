@@ -18,12 +18,12 @@ import (
 func TestReasonForStoppingIsNoReasonForAFailure(t *testing.T) {
 	r, _ := harnesstest.RunWithFault(t, mutantFault(t, 23), nil, harnesstest.NewCase(func(t *harness.T) {
 		t.NewProducer().Write(t.NewPartition(), 1)
-		t.Skip(harness.ReasonUnsupportedAPI, "no DescribeProducers")
+		t.Skip(harness.ReasonAbsent, "no DescribeProducers")
 	}))
 	require.Equal(t, harness.Fail, r.Outcome)
 	require.Equal(t, "U12", r.Findings[0].Invariant)
-	require.Empty(t, r.FullReason())
-	require.Contains(t, r.Notes, "not checked in full: api-absent: no DescribeProducers")
+	require.Empty(t, r.Why())
+	require.Contains(t, r.Facts, "not checked in full: api-absent: no DescribeProducers")
 }
 
 func TestRefusedRetryIsNoDuplicate(t *testing.T) {

@@ -128,7 +128,7 @@ func TestEndOffsetsThatNoFetchHasEndTheScenarioAtOnce(t *testing.T) {
 		t.Precondition(took() < time.Second, "it waited")
 		end.Propagate()
 	}))
-	require.Contains(t, strings.Join(r.Notes, "\n"), "no end offsets at offset 1, nor at the last batch")
+	require.Contains(t, strings.Join(r.Facts, "\n"), "no end offsets at offset 1, nor at the last batch")
 	for _, f := range r.Findings { // the Fetch of that batch is below the log's end
 		require.Equal(t, "U1", f.Invariant, harnesstest.FormatFindings(r))
 	}

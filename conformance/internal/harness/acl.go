@@ -5,8 +5,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// ACL is an operation, such as Read, on a Kafka resource type.
-type ACL struct {
+// Right is an ACL operation, such as Read, on a Kafka resource type.
+type Right struct {
 	Resource  string
 	Operation string
 }
@@ -21,7 +21,7 @@ const (
 
 // RequiredACLs maps each API to the ACLs it requires. It omits Describe where
 // Read, Write, Delete or Alter implies it.
-var RequiredACLs = map[string][]ACL{
+var RequiredACLs = map[string][]Right{
 	"CreateTopics":                  {{ResourceTopic, "Create"}},
 	"DeleteTopics":                  {{ResourceTopic, "Delete"}},
 	"DeleteRecords":                 {{ResourceTopic, "Delete"}},

@@ -10,9 +10,9 @@ import (
 
 // ExpectConsumer is like Expect but attributes the finding to a consumer under
 // test instead of the cluster.
-func (t *T) ExpectConsumer(c Consumer, ok bool, p model.Partition, offset int64, expected, observed string) {
+func (t *T) ExpectConsumer(c Client, ok bool, p model.Partition, offset int64, expected, observed string) {
 	if !ok {
-		t.reportConsumerFinding(SubjectConsumer(c.Name()), t.Case.Class, p, offset, expected, observed)
+		t.reportConsumerFinding(OfClient(c.Name()), t.Case.Class, p, offset, expected, observed)
 	}
 }
 
@@ -101,7 +101,7 @@ func (j *ConsumerCheck) ClusterAtFault(kind MismatchKind) bool {
 		j.clusterChecked = true
 		if len(j.faults) > 0 {
 			first := j.faults[0]
-			j.report(SubjectCluster, Must, first.Offset, "Fetch responses consistent with the log", first.Description)
+			j.report(OfCluster, Must, first.Offset, "Fetch responses consistent with the log", first.Description)
 		}
 	}
 	return slices.ContainsFunc(j.faults, func(d Mismatch) bool { return d.Kind == kind || d.Kind == OtherMismatch || kind == OtherMismatch })
@@ -112,7 +112,7 @@ func (j *ConsumerCheck) reportMismatch(r *Reader, d *Mismatch) {
 		j.T.Notef("client %s: %s, caused by incorrect Fetch responses", r.Consumer.Name(), d.Description)
 		return
 	}
-	j.report(SubjectConsumer(r.Consumer.Name()), Must, d.Offset, j.expected(), d.Description)
+	j.report(OfClient(r.Consumer.Name()), Must, d.Offset, j.expected(), d.Description)
 }
 
 // CheckStopped reports a reader that returned correct records but stopped early.
@@ -132,7 +132,7 @@ func (j *ConsumerCheck) CheckStopped(r *Reader) {
 	case r.stalled:
 		class = Live // a slow machine can cause a stall
 	}
-	j.report(SubjectConsumer(r.Consumer.Name()), class, at, j.expected(), fmt.Sprintf("after offset %d: %s", at-1, r.Failure))
+	j.report(OfClient(r.Consumer.Name()), class, at, j.expected(), fmt.Sprintf("after offset %d: %s", at-1, r.Failure))
 }
 
 // report reports a finding that includes the offsets each reader returned.
@@ -150,12 +150,12 @@ const (
 func (j *ConsumerCheck) CheckAnomalies(r *Reader) {
 	for _, anomaly := range r.State.Anomalies {
 		f := Finding{
-			Subject: SubjectConsumer(r.Consumer.Name()), Outcome: Fail, Harm: HarmRecords, Requirement: AnomalyRequirement, Consequence: AnomalyConsequence,
+			Subject: OfClient(r.Consumer.Name()), Outcome: Fail, Harm: HarmRecords, Requirement: AnomalyRequirement, Consequence: AnomalyConsequence,
 			Topic: j.Expected.Log.Partition.Topic, Partition: j.Expected.Log.Partition.Index, Offset: j.Expected.Start,
 			Expected: "no anomaly, because the checker found none in this partition", Observed: anomaly,
 		}
 		if j.ClusterAtFault(OtherMismatch) {
-			f.Subject = SubjectCluster
+			f.Subject = OfCluster
 			f.Expected = "no anomaly"
 		}
 		j.T.report(f)
@@ -181,7 +181,7 @@ func (j *ConsumerCheck) formatReturned() string {
 }
 
 // FormatOffsets formats the offsets of records.
-func FormatOffsets(records []Record) string {
+func FormatOffsets(records []Delivered) string {
 	offsets := make([]int64, len(records))
 	for i, d := range records {
 		offsets[i] = d.Offset

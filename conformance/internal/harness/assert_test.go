@@ -147,35 +147,35 @@ func sampleExpectedRecords(t *testing.T) ExpectedRecords {
 
 func TestExpectedRecordsDiff(t *testing.T) {
 	w := sampleExpectedRecords(t)
-	record := func(offset int64) Record { return Record{Offset: offset, Value: []byte{byte('a' + offset)}} }
+	record := func(offset int64) Delivered { return Delivered{Offset: offset, Value: []byte{byte('a' + offset)}} }
 	for _, test := range []struct {
 		name    string
 		from    int64
-		got     []Record
+		got     []Delivered
 		offset  int64
 		message string
 		kind    MismatchKind
 		short   bool
 	}{
-		{"aborted record", 0, []Record{record(0), record(1), record(2), record(4)}, 1, "offset 1, aborted, is returned", ExtraRecord, false},
-		{"control record", 0, []Record{record(0), record(2), record(3), record(4)}, 3, "offset 3, control, is returned", ExtraRecord, false},
-		{"record of an open transaction", 0, []Record{record(0), record(2), record(4), record(5)}, 5, "offset 5, open and at or above end offset 5, is returned", ExtraRecord, false},
-		{"offset not in the log", 0, []Record{record(0), record(2), record(4), record(9)}, 9, "offset 9, not in the log, is returned", ExtraRecord, false},
-		{"record before the start offset", 1, []Record{record(0), record(2), record(4)}, 0, "offset 0, before the requested offset, is returned", ExtraRecord, false},
-		{"missing record", 0, []Record{record(0), record(4)}, 2, "offset 2, plain, is missing", MissingRecord, false},
-		{"missing last record", 0, []Record{record(0), record(2)}, 4, "offset 4, plain, is missing", MissingRecord, true},
+		{"aborted record", 0, []Delivered{record(0), record(1), record(2), record(4)}, 1, "offset 1, aborted, is returned", ExtraRecord, false},
+		{"control record", 0, []Delivered{record(0), record(2), record(3), record(4)}, 3, "offset 3, control, is returned", ExtraRecord, false},
+		{"record of an open transaction", 0, []Delivered{record(0), record(2), record(4), record(5)}, 5, "offset 5, open and at or above end offset 5, is returned", ExtraRecord, false},
+		{"offset not in the log", 0, []Delivered{record(0), record(2), record(4), record(9)}, 9, "offset 9, not in the log, is returned", ExtraRecord, false},
+		{"record before the start offset", 1, []Delivered{record(0), record(2), record(4)}, 0, "offset 0, before the requested offset, is returned", ExtraRecord, false},
+		{"missing record", 0, []Delivered{record(0), record(4)}, 2, "offset 2, plain, is missing", MissingRecord, false},
+		{"missing last record", 0, []Delivered{record(0), record(2)}, 4, "offset 4, plain, is missing", MissingRecord, true},
 		{"nothing", 0, nil, 0, "offset 0, plain, is missing", MissingRecord, true},
-		{"duplicate record", 0, []Record{record(0), record(0), record(2), record(4)}, 0, "offset 0 comes after offset 0", OtherMismatch, false},
-		{"records out of order", 0, []Record{record(0), record(2), record(0)}, 0, "offset 0 comes after offset 2", OtherMismatch, false},
-		{"different value", 0, []Record{{Offset: 0, Value: []byte("z")}, record(2), record(4)}, 0, "offset 0 has a different key or value", OtherMismatch, false},
-		{"empty key instead of null", 0, []Record{{Offset: 0, Key: []byte{}, Value: []byte("a")}, record(2), record(4)}, 0, "offset 0 has a different key or value", OtherMismatch, false},
+		{"duplicate record", 0, []Delivered{record(0), record(0), record(2), record(4)}, 0, "offset 0 comes after offset 0", OtherMismatch, false},
+		{"records out of order", 0, []Delivered{record(0), record(2), record(0)}, 0, "offset 0 comes after offset 2", OtherMismatch, false},
+		{"different value", 0, []Delivered{{Offset: 0, Value: []byte("z")}, record(2), record(4)}, 0, "offset 0 has a different key or value", OtherMismatch, false},
+		{"empty key instead of null", 0, []Delivered{{Offset: 0, Key: []byte{}, Value: []byte("a")}, record(2), record(4)}, 0, "offset 0 has a different key or value", OtherMismatch, false},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			require.Equal(t, &Mismatch{test.offset, test.message, test.kind, test.short}, w.From(test.from).Diff(test.got))
 		})
 	}
-	require.Nil(t, w.Diff([]Record{record(0), record(2), record(4)}))
-	require.Nil(t, w.From(3).Diff([]Record{record(4)}))
+	require.Nil(t, w.Diff([]Delivered{record(0), record(2), record(4)}))
+	require.Nil(t, w.From(3).Diff([]Delivered{record(4)}))
 	require.Nil(t, w.From(5).Diff(nil))
 	require.False(t, w.endsWithVisibleRecord())
 }

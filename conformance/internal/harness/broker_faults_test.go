@@ -23,7 +23,7 @@ func TestDisabledBrokersAreRestored(t *testing.T) {
 	}{
 		"completed":    {func(t *harness.T) { t.Precondition(true, "") }, harness.Pass},
 		"inconclusive": {func(t *harness.T) { t.Inconclusivef("no") }, harness.Inconclusive},
-		"skipped":      {func(t *harness.T) { t.Skip(harness.ReasonConfigRejected, "") }, harness.Skip},
+		"skipped":      {func(t *harness.T) { t.Skip(harness.ReasonRefused, "") }, harness.Skip},
 		"panicked":     {func(*harness.T) { panic("oh") }, harness.Inconclusive},
 		"interrupted":  {func(t *harness.T) { t.Sleep(time.Minute, "the end") }, harness.Inconclusive},
 		"stopped during concurrent steps": {func(t *harness.T) {

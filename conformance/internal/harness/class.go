@@ -87,11 +87,11 @@ func (l TxnVersion) String() string { return fmt.Sprintf("TV%d", int16(l)) }
 // Subject is the component that a finding is attributed to.
 type Subject string
 
-// Fixed subjects. See also [SubjectConsumer].
+// Fixed subjects. See also [OfClient].
 const (
-	SubjectCluster Subject = "cluster"
-	SubjectChecker Subject = "checker"
+	OfCluster Subject = "cluster"
+	OfChecker Subject = "checker"
 )
 
-// SubjectConsumer returns the subject for a consumer under test.
-func SubjectConsumer(name string) Subject { return Subject("client " + name) }
+// OfClient returns the subject for a consumer under test.
+func OfClient(name string) Subject { return Subject("client " + name) }

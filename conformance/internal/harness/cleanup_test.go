@@ -37,7 +37,7 @@ func TestCleanupDeletesGroups(t *testing.T) {
 				groups, err := c.Admin().ListGroups(t.Context())
 				require.NoError(t, err)
 				require.Empty(t, groups)
-				require.Equal(t, 1, r.Footprint.Groups)
+				require.Equal(t, 1, r.Made.Groups)
 			})
 		})
 	}

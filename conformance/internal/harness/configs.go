@@ -132,7 +132,7 @@ func (t *T) TopicConfig(topic, name string) string {
 	t.requireDescribed(topic, e)
 	if actual == nil {
 		t.Notef("the cluster does not report %s for topics", name)
-		t.Skip(ReasonConfigRejected, "the cluster does not report "+name+" for topics")
+		t.Skip(ReasonRefused, "the cluster does not report "+name+" for topics")
 	}
 	return *actual
 }
@@ -154,7 +154,7 @@ func (t *T) requireDescribed(resource string, e *wire.Exchange) {
 func (t *T) SkipConfigMismatch(name, actual, requested string) {
 	what := fmt.Sprintf("%s of a new topic is %s instead of the requested %s", name, actual, requested)
 	t.Notef("%s", what)
-	t.Skip(ReasonConfigRejected, what)
+	t.Skip(ReasonRefused, what)
 }
 
 // describeConfig sends DescribeConfigs for one config. The value is nil if the broker

@@ -13,13 +13,13 @@ import (
 	"example.com/readcommitted/conformance/internal/model"
 )
 
-// Consumer is a consumer implementation under test. Scenarios in family C
+// Client is a consumer implementation under test. Scenarios in family C
 // compare the records it returns with the log.
-type Consumer interface {
+type Client interface {
 	// Name identifies the consumer in reports.
 	Name() string
 	// Open starts consuming the assigned partition.
-	Open(ctx context.Context, from Assignment) (ConsumerSession, error)
+	Open(ctx context.Context, from Assignment) (Session, error)
 }
 
 // Assignment specifies the partition to consume and how to consume it.
@@ -38,25 +38,25 @@ type Assignment struct {
 	MaxWait time.Duration
 }
 
-// ConsumerSession consumes one partition.
-type ConsumerSession interface {
+// Session consumes one partition.
+type Session interface {
 	// Next waits for records and returns them in order. It returns no records and
 	// no error if ctx ends first. The session must not modify returned records.
-	Next(ctx context.Context) ([]Record, error)
+	Next(ctx context.Context) ([]Delivered, error)
 	// State returns the consumer's self-reported progress.
-	State() ConsumerState
+	State() State
 	// Close ends the session.
 	Close()
 }
 
-// Record is a record returned by a consumer.
-type Record struct {
+// Delivered is a record returned by a consumer.
+type Delivered struct {
 	Offset     int64
 	Key, Value []byte
 }
 
-// ConsumerState is a consumer's self-reported progress. Unreported values are -1.
-type ConsumerState struct {
+// State is a consumer's self-reported progress. Unreported values are -1.
+type State struct {
 	Position int64 // next offset to consume; advances past filtered batches too
 	End      int64 // end offset used to compute Lag
 	Lag      int64
@@ -66,35 +66,35 @@ type ConsumerState struct {
 	Anomalies []string
 }
 
-// Seeker is a [ConsumerSession] that can seek without being reopened. Scenarios
+// Seeker is a [Session] that can seek without being reopened. Scenarios
 // that try many start offsets use it if available.
 type Seeker interface {
-	ConsumerSession
+	Session
 
 	// SeekTo moves to the first record at or after offset. It discards buffered
 	// and in-flight records.
 	SeekTo(offset int64)
 }
 
-// Replayer is a [Consumer] that can process a supplied Fetch response.
+// Replayer is a [Client] that can process a supplied Fetch response.
 type Replayer interface {
-	Consumer
+	Client
 
 	// Replay returns the records that the consumer would deliver from one
 	// partition of the response to a Fetch at from.Offset. It must not modify the
 	// response.
-	Replay(from Assignment, resp *kmsg.FetchResponseTopicPartition) ([]Record, error)
+	Replay(from Assignment, resp *kmsg.FetchResponseTopicPartition) ([]Delivered, error)
 }
 
 // Reader polls a consumer session and collects its records.
 type Reader struct {
 	t         *T
-	Consumer  Consumer
+	Consumer  Client
 	Partition model.Partition
-	Session   ConsumerSession
+	Session   Session
 
-	Records []Record
-	State   ConsumerState
+	Records []Delivered
+	State   State
 	lastErr error  // error from the last poll, if any
 	Failure string // why the reader stopped, or ""
 	stalled bool   // stopped making progress without an error
@@ -125,11 +125,11 @@ const maxReaderRecords = 100_000
 // OpenReader opens a session of c. It returns nil if Open fails, which makes the
 // scenario inconclusive. It also returns nil if c has reached the finding limit,
 // to avoid waiting repeatedly for a stalled consumer.
-func (t *T) OpenReader(c Consumer, a Assignment) *Reader {
+func (t *T) OpenReader(c Client, a Assignment) *Reader {
 	if t.reachedFindingLimit(c) {
 		return nil
 	}
-	r := &Reader{t: t, Consumer: c, Partition: model.Partition{Topic: a.Topic, Index: a.Partition}, State: ConsumerState{Position: -1, End: -1, Lag: -1}}
+	r := &Reader{t: t, Consumer: c, Partition: model.Partition{Topic: a.Topic, Index: a.Partition}, State: State{Position: -1, End: -1, Lag: -1}}
 	err := CallConsumer(func() (err error) {
 		r.Session, err = c.Open(t.ctx, a)
 		return err
@@ -141,12 +141,12 @@ func (t *T) OpenReader(c Consumer, a Assignment) *Reader {
 	return r
 }
 
-func (t *T) reachedFindingLimit(c Consumer) bool {
+func (t *T) reachedFindingLimit(c Client) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	found := 0
 	for i := range t.result.Findings {
-		if t.result.Findings[i].Subject == SubjectConsumer(c.Name()) {
+		if t.result.Findings[i].Subject == OfClient(c.Name()) {
 			found++
 		}
 	}
@@ -164,7 +164,7 @@ func (r *Reader) Poll(limit time.Duration) bool {
 	ctx, cancel := context.WithTimeout(r.t.ctx, limit)
 	defer cancel()
 	before := r.State.Position
-	var fresh []Record
+	var fresh []Delivered
 	r.lastErr = CallConsumer(func() (err error) {
 		fresh, err = r.Session.Next(ctx)
 		r.State = r.Session.State()

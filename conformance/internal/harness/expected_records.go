@@ -15,9 +15,9 @@ import (
 type ExpectedRecords struct {
 	Log       *model.Log
 	isolation int8
-	Start     int64    // the consumer's start offset
-	End       int64    // LSO or high watermark, depending on the isolation level
-	Records   []Record // visible records in [Start, End)
+	Start     int64       // the consumer's start offset
+	End       int64       // LSO or high watermark, depending on the isolation level
+	Records   []Delivered // visible records in [Start, End)
 }
 
 // ExpectedRecords reads a partition's log and returns its visible records. At
@@ -49,7 +49,7 @@ func (t *T) ExpectedRecords(p model.Partition, isolation int8) ExpectedRecords {
 
 // From returns the expected records for a consumer that starts at offset.
 func (w ExpectedRecords) From(offset int64) ExpectedRecords {
-	at, _ := slices.BinarySearchFunc(w.Records, offset, func(d Record, o int64) int { return int(d.Offset - o) })
+	at, _ := slices.BinarySearchFunc(w.Records, offset, func(d Delivered, o int64) int { return int(d.Offset - o) })
 	w.Start = offset
 	w.Records = w.Records[at:]
 	return w
@@ -98,7 +98,7 @@ const (
 )
 
 // Diff returns the first mismatch between got and the expected records, or nil.
-func (w ExpectedRecords) Diff(got []Record) *Mismatch {
+func (w ExpectedRecords) Diff(got []Delivered) *Mismatch {
 	for i, d := range got {
 		switch {
 		case i > 0 && d.Offset <= got[i-1].Offset:
@@ -139,8 +139,8 @@ func (w ExpectedRecords) DescribeOffset(offset int64) string {
 func EqualNullable(a, b []byte) bool { return (a == nil) == (b == nil) && bytes.Equal(a, b) }
 
 // RecordsAt returns the records at the given offsets, which must be ascending.
-func RecordsAt(batches []model.Batch, offsets []int64) ([]Record, error) {
-	out := make([]Record, 0, len(offsets))
+func RecordsAt(batches []model.Batch, offsets []int64) ([]Delivered, error) {
+	out := make([]Delivered, 0, len(offsets))
 	for i := range batches {
 		b := &batches[i]
 		if len(offsets) == 0 || offsets[0] > b.Last {
@@ -152,7 +152,7 @@ func RecordsAt(batches []model.Batch, offsets []int64) ([]Record, error) {
 		}
 		for _, r := range records {
 			if len(offsets) > 0 && r.Offset == offsets[0] {
-				out = append(out, Record{Offset: r.Offset, Key: r.Key, Value: r.Value})
+				out = append(out, Delivered{Offset: r.Offset, Key: r.Key, Value: r.Value})
 				offsets = offsets[1:]
 			}
 		}
@@ -177,7 +177,7 @@ func (t *T) fetchMismatches(w ExpectedRecords) (faults []Mismatch) {
 }
 
 func (t *T) fetchMismatchesWith(w ExpectedRecords, spec FetchSpec) (faults []Mismatch) {
-	var got []Record
+	var got []Delivered
 	p := w.Log.Partition
 	deadline := time.Now().Add(t.Scale(SettleTimeout))
 	for from := w.Start; from < w.End; {
@@ -214,7 +214,7 @@ func (t *T) fetchMismatchesWith(w ExpectedRecords, spec FetchSpec) (faults []Mis
 
 // VisibleRecords returns the records of a response after filtering by its
 // aborted transactions.
-func VisibleRecords(v *model.FetchObservation) ([]Record, error) {
+func VisibleRecords(v *model.FetchObservation) ([]Delivered, error) {
 	offsets, err := model.DeliveredOffsets(v.AbortedTxns, v.Batches, v.FetchOffset)
 	if err != nil {
 		return nil, err

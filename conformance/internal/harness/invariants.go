@@ -202,10 +202,10 @@ func (t *T) applyRules(v *model.FetchObservation, l *model.Log) []model.Violatio
 func (t *T) countCheck(invariant string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.result.InvariantChecks == nil {
-		t.result.InvariantChecks = map[string]int{}
+	if t.result.Judged == nil {
+		t.result.Judged = map[string]int{}
 	}
-	t.result.InvariantChecks[invariant]++
+	t.result.Judged[invariant]++
 }
 
 func (t *T) logCovers(v *model.FetchObservation, l *model.Log) bool {
@@ -249,12 +249,12 @@ func (t *T) traceEvidence(p model.Partition, fetches []*model.FetchObservation) 
 func (t *T) NoteOnce(note string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	for _, known := range t.result.Notes {
+	for _, known := range t.result.Facts {
 		if strings.HasPrefix(known, note[:min(len(note), len(known))]) {
 			return
 		}
 	}
-	t.result.Notes = append(t.result.Notes, note)
+	t.result.Facts = append(t.result.Facts, note)
 }
 
 // attachLogs adds a log excerpt to each finding and keeps the logs as evidence.

@@ -52,7 +52,7 @@ func TestFetchDataIsDiscardedForCleanedLogs(t *testing.T) {
 	require.Greater(t, retained.retainedBytes(), 100<<16)
 	require.Len(t, cleaned.fetches, 100)
 	require.EqualValues(t, 100, cleaned.fetches[99].End())
-	require.Equal(t, 100, cleaned.result.InvariantChecks["U7"])
+	require.Equal(t, 100, cleaned.result.Judged["U7"])
 	require.Empty(t, cleaned.result.Findings)
 }
 
@@ -71,7 +71,7 @@ func TestDiscardedFetchesAreStillChecked(t *testing.T) {
 	tr.recordFetch(failed)
 	tr.checkFetches(nil)
 	tr.attachLogs(nil)
-	require.Equal(t, 2, tr.result.InvariantChecks["U7"])
+	require.Equal(t, 2, tr.result.Judged["U7"])
 	var found []string
 	for _, f := range tr.result.Findings {
 		found = append(found, f.Invariant)
@@ -97,7 +97,7 @@ func TestFetchesAreCheckedInReceiveOrder(t *testing.T) {
 	}
 	tr.checkFetches(nil)
 	require.Empty(t, tr.result.Findings)
-	require.Equal(t, 2, tr.result.InvariantChecks["U10"])
+	require.Equal(t, 2, tr.result.Judged["U10"])
 
 	tr = newOfflineT()
 	for _, n := range []int64{2, 1, 3} {

@@ -67,8 +67,8 @@ func requirePassUnderLoad(t *testing.T, c *kafkatest.Cluster, seed uint64, backg
 	s.TxnVersions = harness.EachTV
 	r := harnesstest.RunCaseOn(t, c, s)
 	require.Equal(t, harness.Pass, r.Outcome, "%s\n%s", r.Reason, harnesstest.FormatFindings(r))
-	require.NotZero(t, r.InvariantChecks["U10"])
-	t.Log(r.InvariantChecks)
+	require.NotZero(t, r.Judged["U10"])
+	t.Log(r.Judged)
 }
 
 func writeAtRandom(t *harness.T, ps []model.Partition, seed uint64, end time.Time) {

@@ -25,22 +25,22 @@ func (n Prerequisite) DescribedAs(description string) Prerequisite {
 
 // Reason codes of skipped scenarios.
 const (
-	ReasonUnsupportedAPI = "api-absent"
-	ReasonNotAuthorized  = "not-authorised"
-	ReasonConfigRejected = "config-refused"
-	ReasonFewBrokers     = "too-few-brokers"
-	ReasonNoFollower     = "no-preferred-replica"
-	ReasonNoHook         = "no-hook"
-	ReasonNoAdmin        = "no-allow-admin"
-	ReasonNoTV2          = "tv-absent"
-	ReasonProfile        = "profile"
-	ReasonNoClient       = "no-client"
-	ReasonMaxTime        = "max-time"
-	ReasonFailFast       = "fail-fast"
-	ReasonNoTiering      = "no-tiered-storage"
-	ReasonNoShareGroups  = "no-share-groups"
-	ReasonOneLogDir      = "one-log-dir"
-	ReasonNoMarkers      = "no-markers"
+	ReasonAbsent        = "api-absent"
+	ReasonNotAuthorized = "not-authorised"
+	ReasonRefused       = "config-refused"
+	ReasonFewBrokers    = "too-few-brokers"
+	ReasonNoFollower    = "no-preferred-replica"
+	ReasonNoHook        = "no-hook"
+	ReasonNoAdmin       = "no-allow-admin"
+	ReasonNoLevel       = "tv-absent"
+	ReasonProfile       = "profile"
+	ReasonNoClient      = "no-client"
+	ReasonMaxTime       = "max-time"
+	ReasonFailFast      = "fail-fast"
+	ReasonNoTiering     = "no-tiered-storage"
+	ReasonNoShareGroups = "no-share-groups"
+	ReasonOneLogDir     = "one-log-dir"
+	ReasonNoMarkers     = "no-markers"
 )
 
 // RequiresAPI requires support for an API at the given version or later.
@@ -52,7 +52,7 @@ func RequiresAPI(key kmsg.Key, minVersion int16) Prerequisite {
 			if f.Supports(key, minVersion) {
 				return ""
 			}
-			return ReasonUnsupportedAPI
+			return ReasonAbsent
 		},
 	}
 }
@@ -76,7 +76,7 @@ var (
 		if f.TV2 {
 			return ""
 		}
-		return ReasonNoTV2
+		return ReasonNoLevel
 	}}
 	// RequiresTiering rules out clusters that cannot report a local log start
 	// offset. Only creating a topic shows whether the others have tiered storage.
@@ -126,9 +126,9 @@ func skipReasonOf(code int16) string {
 		kerr.TransactionalIDAuthorizationFailed.Code:
 		return ReasonNotAuthorized
 	case kerr.InvalidConfig.Code, kerr.PolicyViolation.Code, kerr.InvalidPartitions.Code:
-		return ReasonConfigRejected
+		return ReasonRefused
 	case kerr.UnsupportedVersion.Code, kerr.UnsupportedForMessageFormat.Code, kerr.UnsupportedCompressionType.Code:
-		return ReasonUnsupportedAPI
+		return ReasonAbsent
 	}
 	return ""
 }

@@ -45,7 +45,7 @@ func (t *T) recordStep(s trace.Step) {
 func (t *T) APIVersion(key kmsg.Key, limit int16) int16 {
 	v := t.Features().MaxVersion(key, limit)
 	if v < 0 {
-		t.Skip(ReasonUnsupportedAPI, "the cluster does not support "+key.Name())
+		t.Skip(ReasonAbsent, "the cluster does not support "+key.Name())
 	}
 	return v
 }

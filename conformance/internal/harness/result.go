@@ -17,7 +17,7 @@ type Finding struct {
 	Outcome     Outcome // FAIL or WARN; INCONCLUSIVE if unconfirmed or a precondition was not met
 	Harm        Harm
 	Invariant   string // U1 to U13, "" for the scenario's own assertion
-	TxnVersion  string // TV1 or TV2
+	Level       string // TV1 or TV2
 	Requirement string // one sentence
 	Consequence string // one sentence
 	Expected    string
@@ -45,34 +45,34 @@ type Finding struct {
 
 // Result is the result of one scenario.
 type Result struct {
-	ID          string
-	Name        string
-	Class       Class
-	Outcome     Outcome
-	Reason      string // set for SKIP, INCONCLUSIVE, and WARN without a finding
-	Detail      string // human-readable explanation of a SKIP
-	Cause       string // why the result is INCONCLUSIVE: one of the Cause constants
-	Duration    time.Duration
-	TxnVersions []string // transaction versions tested
-	Notes       []string // legal behaviour worth reporting
-	Flaky       bool     // the cluster timed out, but not with doubled timeouts
-	TimedOut    bool     // longer timeouts may give a better outcome
-	Findings    []Finding
-	Throttled   time.Duration // total throttle time
-	Seed        uint64
+	ID        string
+	Name      string
+	Class     Class
+	Outcome   Outcome
+	Reason    string // set for SKIP, INCONCLUSIVE, and WARN without a finding
+	Detail    string // human-readable explanation of a SKIP
+	Cause     string // why the result is INCONCLUSIVE: one of the Cause constants
+	Duration  time.Duration
+	Levels    []string // transaction versions tested
+	Facts     []string // legal behaviour worth reporting
+	Flaky     bool     // the cluster timed out, but not with doubled timeouts
+	TimedOut  bool     // longer timeouts may give a better outcome
+	Findings  []Finding
+	Throttled time.Duration // total throttle time
+	Seed      uint64
 
-	// Footprint is the scenario's resource usage on the cluster.
-	Footprint *Footprint
+	// Made is the scenario's resource usage on the cluster.
+	Made *Footprint
 
 	// Logs holds the logs of partitions with findings, up to maxLogs per attempt.
 	Logs []*model.Log
 
-	// InvariantChecks is the number of times each invariant was checked.
-	InvariantChecks map[string]int
+	// Judged is the number of times each invariant was checked.
+	Judged map[string]int
 }
 
-// FullReason returns Reason followed by Detail, if any.
-func (r *Result) FullReason() string {
+// Why returns Reason followed by Detail, if any.
+func (r *Result) Why() string {
 	if r.Detail == "" {
 		return r.Reason
 	}
@@ -157,16 +157,16 @@ func (r *Result) raise(to Outcome) {
 		return
 	}
 	if r.Reason != "" {
-		r.Notes = append(r.Notes, "not checked in full: "+r.FullReason())
+		r.Facts = append(r.Facts, "not checked in full: "+r.Why())
 	}
 	r.Reason = ""
 	r.Detail = ""
 	r.Cause = ""
 }
 
-// HasFinding reports whether there is a finding with the given subject and
+// Of reports whether there is a finding with the given subject and
 // outcome.
-func (r *Result) HasFinding(subject Subject, outcome Outcome) bool {
+func (r *Result) Of(subject Subject, outcome Outcome) bool {
 	for i := range r.Findings {
 		if r.Findings[i].Subject == subject && r.Findings[i].Outcome == outcome {
 			return true
@@ -178,8 +178,8 @@ func (r *Result) HasFinding(subject Subject, outcome Outcome) bool {
 // merge adds the result of one transaction version.
 func (r *Result) merge(version TxnVersion, other Result) {
 	switch {
-	case len(r.TxnVersions) == 0, r.Outcome != other.Outcome && Worse(r.Outcome, other.Outcome) == other.Outcome:
-		r.noteSkipped(r.TxnVersions)
+	case len(r.Levels) == 0, r.Outcome != other.Outcome && Worse(r.Outcome, other.Outcome) == other.Outcome:
+		r.noteSkipped(r.Levels)
 		r.Outcome = other.Outcome
 		r.Reason = other.Reason
 		r.Detail = other.Detail
@@ -191,29 +191,29 @@ func (r *Result) merge(version TxnVersion, other Result) {
 	case other.Outcome != r.Outcome:
 		other.noteSkipped([]string{version.String()})
 	}
-	r.TxnVersions = append(r.TxnVersions, version.String())
+	r.Levels = append(r.Levels, version.String())
 	r.Flaky = r.Flaky || other.Flaky
 	r.TimedOut = r.TimedOut || other.TimedOut
 	r.Duration += other.Duration
 	r.Throttled += other.Throttled
-	if other.Footprint != nil {
-		if r.Footprint == nil {
-			r.Footprint = &Footprint{}
+	if other.Made != nil {
+		if r.Made == nil {
+			r.Made = &Footprint{}
 		}
-		r.Footprint.Add(*other.Footprint)
+		r.Made.Add(*other.Made)
 	}
-	for _, f := range other.Notes {
-		if !slices.Contains(r.Notes, f) {
-			r.Notes = append(r.Notes, f)
+	for _, f := range other.Facts {
+		if !slices.Contains(r.Facts, f) {
+			r.Facts = append(r.Facts, f)
 		}
 	}
 	r.Findings = append(r.Findings, other.Findings...)
 	r.Logs = append(r.Logs, other.Logs...)
-	if r.InvariantChecks == nil {
-		r.InvariantChecks = map[string]int{}
+	if r.Judged == nil {
+		r.Judged = map[string]int{}
 	}
-	for k, n := range other.InvariantChecks {
-		r.InvariantChecks[k] += n
+	for k, n := range other.Judged {
+		r.Judged[k] += n
 	}
 }
 
@@ -221,7 +221,7 @@ func (r *Result) merge(version TxnVersion, other Result) {
 // were skipped.
 func (r *Result) noteSkipped(versions []string) {
 	if r.Outcome == Skip && len(versions) > 0 {
-		r.Notes = append(r.Notes, fmt.Sprintf("skipped at %s: %s", strings.Join(versions, " and "), r.FullReason()))
+		r.Facts = append(r.Facts, fmt.Sprintf("skipped at %s: %s", strings.Join(versions, " and "), r.Why()))
 	}
 }
 

@@ -30,7 +30,7 @@ type Options struct {
 
 	Profile Profile // some scenarios scale their workload by it
 
-	Consumers []Consumer // consumers under test
+	Consumers []Client // consumers under test
 
 	Seed         uint64  // random seed; 0 is valid
 	TimeoutScale float64 // multiplies every timeout
@@ -217,14 +217,14 @@ func (r *Runner) runRounds(ctx context.Context, s *Case, version TxnVersion, beg
 		round.ID = s.ID
 		round.round = n
 		round.DedicatedTopics = true
-		total.TxnVersions = nil
-		total.Notes = nil
-		total.Footprint = nil
+		total.Levels = nil
+		total.Facts = nil
+		total.Made = nil
 		limited, cancel := r.withTimeLimit(ctx, &round)
 		total.merge(version, r.runWithRetry(limited, &round, version))
 		cancel()
 		if total.Outcome != Pass || total.Duration >= r.options.SoakTime || r.outOfTime(begin) {
-			total.Notes = append(total.Notes, fmt.Sprintf("ended after round %d, which repeated %s", n+1, s.Repeats[n%len(s.Repeats)].ID))
+			total.Facts = append(total.Facts, fmt.Sprintf("ended after round %d, which repeated %s", n+1, s.Repeats[n%len(s.Repeats)].ID))
 			return total
 		}
 		if !r.options.Keep {
@@ -258,9 +258,9 @@ func (r *Runner) runWithRetry(ctx context.Context, s *Case, version TxnVersion) 
 	}
 	second := r.RunAttempt(ctx, s, version, 2)
 	second.Duration += first.Duration
-	second.Footprint.Add(*first.Footprint)
-	second.Notes = append(second.Notes, "first attempt: "+missed)
-	second.Flaky = first.HasFinding(SubjectCluster, Fail) && !second.HasFinding(SubjectCluster, Fail)
+	second.Made.Add(*first.Made)
+	second.Facts = append(second.Facts, "first attempt: "+missed)
+	second.Flaky = first.Of(OfCluster, Fail) && !second.Of(OfCluster, Fail)
 	unconfirmed := first.unconfirmedFindings()
 	switch {
 	case second.Outcome == Fail:
@@ -295,7 +295,7 @@ func (r *Runner) SkipReason(s *Case) string {
 // missing cluster feature, a description.
 func (r *Runner) unmetPrerequisite(s *Case) (reason, detail string) {
 	if s.TxnVersions == OnlyTV2 && !r.Features.TV2 {
-		return ReasonNoTV2, ""
+		return ReasonNoLevel, ""
 	}
 	for _, n := range s.Requires {
 		switch reason := n.missing(r.Features, &r.options); {
@@ -324,7 +324,7 @@ func (r *Runner) RunAttempt(ctx context.Context, s *Case, version TxnVersion, at
 	again := r.runBody(ctx, s, version, attempt).result
 	again.failWith(t.result.failuresWithoutLog())
 	again.Duration += t.result.Duration
-	again.Footprint.Add(*t.result.Footprint)
+	again.Made.Add(*t.result.Made)
 	return again
 }
 
@@ -353,7 +353,7 @@ func (r *Runner) runBody(ctx context.Context, s *Case, version TxnVersion, attem
 	defer t.Client.Close()
 	t.execute()
 	footprint := steps.footprint()
-	t.result.Footprint = &footprint
+	t.result.Made = &footprint
 	return t
 }
 

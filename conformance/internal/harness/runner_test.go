@@ -44,21 +44,21 @@ func TestScenarioOutcomes(t *testing.T) {
 		{"SHOULD assertion fails", harnesstest.NewCase(failAs(harness.Should)), harness.Warn, ""},
 		{"INFO assertion fails", harnesstest.NewCase(failAs(harness.Info)), harness.Pass, ""},
 		{"assertion fails in a SHOULD scenario", withClass(harness.Should, harnesstest.NewCase(func(t *harness.T) { meetPrecondition(t); t.Expect(false, noPartition, -1, "e", "o") })), harness.Warn, ""},
-		{"skipped", harnesstest.NewCase(func(t *harness.T) { t.Skip(harness.ReasonConfigRejected, "x") }), harness.Skip, harness.ReasonConfigRejected},
-		{"skipped after a failure", harnesstest.NewCase(func(t *harness.T) { failAs(harness.Must)(t); t.Skip(harness.ReasonConfigRejected, "x") }), harness.Fail, ""},
+		{"skipped", harnesstest.NewCase(func(t *harness.T) { t.Skip(harness.ReasonRefused, "x") }), harness.Skip, harness.ReasonRefused},
+		{"skipped after a failure", harnesstest.NewCase(func(t *harness.T) { failAs(harness.Must)(t); t.Skip(harness.ReasonRefused, "x") }), harness.Fail, ""},
 		{"inconclusive", harnesstest.NewCase(func(t *harness.T) { t.Inconclusivef("it is %d", 7) }), harness.Inconclusive, "it is 7"},
 		{"inconclusive after a failure", harnesstest.NewCase(func(t *harness.T) { failAs(harness.Must)(t); t.Inconclusivef("x") }), harness.Fail, ""},
 		{"unchecked consumer", harnesstest.NewCase(func(t *harness.T) { meetPrecondition(t); t.MarkConsumerUnchecked("client x") }), harness.Inconclusive, "client x"},
 		{"cluster failure and unchecked consumer", harnesstest.NewCase(func(t *harness.T) { failAs(harness.Must)(t); t.MarkConsumerUnchecked("client x") }), harness.Fail, ""},
 		{"inconclusive after a warning", harnesstest.NewCase(func(t *harness.T) { failAs(harness.Should)(t); t.Inconclusivef("x") }), harness.Inconclusive, "x"},
 		{"not authorized", harnesstest.NewCase(func(t *harness.T) { t.StopRejected("create topic", nil, kerr.TopicAuthorizationFailed.Code) }), harness.Skip, harness.ReasonNotAuthorized},
-		{"declined by a policy", harnesstest.NewCase(func(t *harness.T) { t.SkipIfDeclined("create topic", kerr.PolicyViolation.Code) }), harness.Skip, harness.ReasonConfigRejected},
+		{"declined by a policy", harnesstest.NewCase(func(t *harness.T) { t.SkipIfDeclined("create topic", kerr.PolicyViolation.Code) }), harness.Skip, harness.ReasonRefused},
 		{"declined for a missing ACL", harnesstest.NewCase(func(t *harness.T) { t.SkipIfDeclined("x", kerr.ClusterAuthorizationFailed.Code) }), harness.Skip, harness.ReasonNotAuthorized},
 		{"declined with another error", harnesstest.NewCase(func(t *harness.T) { t.SkipIfDeclined("x", kerr.UnknownServerError.Code) }), harness.Inconclusive, "x: UNKNOWN_SERVER_ERROR"},
 		{"rejected by a policy", harnesstest.NewCase(func(t *harness.T) { t.StopRejected("create topic", nil, kerr.PolicyViolation.Code) }), harness.Inconclusive, "create topic: POLICY_VIOLATION"},
 		{"advertised version rejected", harnesstest.NewCase(func(t *harness.T) { t.StopRejected("x", nil, kerr.UnsupportedVersion.Code) }), harness.Inconclusive, "x: UNSUPPORTED_VERSION"},
 		{"rejected with another error", harnesstest.NewCase(func(t *harness.T) { t.StopRejected("x", nil, kerr.UnknownServerError.Code) }), harness.Inconclusive, "x: UNKNOWN_SERVER_ERROR"},
-		{"unsupported API", harnesstest.NewCase(func(t *harness.T) { t.APIVersion(kmsg.Fetch, 0) }), harness.Skip, harness.ReasonUnsupportedAPI},
+		{"unsupported API", harnesstest.NewCase(func(t *harness.T) { t.APIVersion(kmsg.Fetch, 0) }), harness.Skip, harness.ReasonAbsent},
 	} {
 		t.Run(k.name, func(t *testing.T) {
 			r := harnesstest.RunCase(t, k.s)
@@ -79,8 +79,8 @@ func TestPanicIsAttributedToChecker(t *testing.T) {
 			r := harnesstest.RunCase(t, harnesstest.NewCase(body))
 			require.Equal(t, harness.Inconclusive, r.Outcome)
 			require.Len(t, r.Findings, 1)
-			require.Equal(t, harness.SubjectChecker, r.Findings[0].Subject)
-			require.False(t, r.HasFinding(harness.SubjectCluster, harness.Fail))
+			require.Equal(t, harness.OfChecker, r.Findings[0].Subject)
+			require.False(t, r.Of(harness.OfCluster, harness.Fail))
 			require.Contains(t, r.Findings[0].Observed, "conformance/", "the finding must include the stack trace")
 		})
 	}
@@ -152,7 +152,7 @@ func TestScenarioRetryPolicy(t *testing.T) {
 		{"LIVE, skipped on retry", harness.Live, func(t *harness.T, first bool) {
 			t.Expect(!first, noPartition, -1, "e", "late")
 			if !first {
-				t.Skip(harness.ReasonConfigRejected, "x")
+				t.Skip(harness.ReasonRefused, "x")
 			}
 		}, 2, harness.Inconclusive, "the retry was skipped: config-refused"},
 		{"LIVE, in time", harness.Live, func(*harness.T, bool) {}, 1, harness.Pass, ""},
@@ -201,7 +201,7 @@ func TestScenarioRetryPolicy(t *testing.T) {
 		}, 2, harness.Inconclusive, "failed after a timeout but passed with doubled timeouts"},
 		{"MUST, failure after a timeout, skipped on retry", harness.Must, func(t *harness.T, first bool) {
 			if !first {
-				t.Skip(harness.ReasonConfigRejected, "x")
+				t.Skip(harness.ReasonRefused, "x")
 			}
 			t.MarkLate()
 			t.Expect(false, noPartition, -1, "e", "o")
@@ -265,7 +265,7 @@ func TestScenarioRetryPolicy(t *testing.T) {
 			require.Equal(t, []time.Duration{time.Second, 2 * time.Second}[:k.runs], timeouts)
 			if k.want == harness.Warn {
 				require.Empty(t, r.Findings)
-				require.True(t, strings.HasPrefix(r.Notes[0], "first attempt: "), r.Notes)
+				require.True(t, strings.HasPrefix(r.Facts[0], "first attempt: "), r.Facts)
 			}
 			require.Equal(t, k.runs == 2 && k.want != harness.Fail, r.Flaky)
 			if strings.Contains(k.name, "after a timeout") && k.want == harness.Inconclusive {
@@ -288,7 +288,7 @@ func TestReasonsForNotRunningScenario(t *testing.T) {
 		s    *harness.Case
 		want string
 	}{
-		{"unsupported API", with(harness.RequiresAPI(kmsg.Fetch, 99)), harness.ReasonUnsupportedAPI},
+		{"unsupported API", with(harness.RequiresAPI(kmsg.Fetch, 99)), harness.ReasonAbsent},
 		{"too few brokers", with(harness.RequiresBrokers(2)), harness.ReasonFewBrokers},
 		{"no hook", with(harness.RequiresHook), harness.ReasonNoHook},
 		{"admin operations not allowed", with(harness.RequiresAdmin), harness.ReasonNoAdmin},
@@ -342,7 +342,7 @@ func TestInconclusiveResultsRecordCause(t *testing.T) {
 		"skip after a downgraded finding": {func(t *harness.T) {
 			t.Expect(false, noPartition, -1, "e", "o")
 			t.Precondition(false, "x")
-			t.Skip(harness.ReasonConfigRejected, "x")
+			t.Skip(harness.ReasonRefused, "x")
 		}, harness.CausePrecondition},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -454,15 +454,15 @@ func TestSkipDetail(t *testing.T) {
 			func(t *harness.T) { t.StopRejected("x", nil, kerr.ClusterAuthorizationFailed.Code) },
 			harness.ReasonNotAuthorized, "x: CLUSTER_AUTHORIZATION_FAILED, needs an ACL on the cluster",
 		},
-		{"unsupported API", func(t *harness.T) { t.APIVersion(kmsg.Fetch, 0) }, harness.ReasonUnsupportedAPI, "the cluster does not support Fetch"},
-		{"config mismatch", func(t *harness.T) { t.SkipConfigMismatch("a", "1", "2") }, harness.ReasonConfigRejected, "a of a new topic is 1 instead of the requested 2"},
+		{"unsupported API", func(t *harness.T) { t.APIVersion(kmsg.Fetch, 0) }, harness.ReasonAbsent, "the cluster does not support Fetch"},
+		{"config mismatch", func(t *harness.T) { t.SkipConfigMismatch("a", "1", "2") }, harness.ReasonRefused, "a of a new topic is 1 instead of the requested 2"},
 	} {
 		t.Run(k.name, func(t *testing.T) {
 			r := harnesstest.RunCase(t, harnesstest.NewCase(k.body))
 			require.Equal(t, harness.Skip, r.Outcome)
 			require.Equal(t, k.reason, r.Reason)
 			require.Equal(t, k.detail, r.Detail)
-			require.Equal(t, k.reason+": "+k.detail, r.FullReason())
+			require.Equal(t, k.reason+": "+k.detail, r.Why())
 		})
 	}
 }

@@ -141,7 +141,7 @@ func (t *T) skipIfDeclined(what string, req kmsg.Request, code int16) {
 func (t *T) Notef(format string, args ...any) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.result.Notes = append(t.result.Notes, fmt.Sprintf(format, args...))
+	t.result.Facts = append(t.result.Facts, fmt.Sprintf(format, args...))
 }
 
 // Precondition records whether the situation under test occurred. Every scenario
@@ -292,7 +292,7 @@ func (t *T) Try(part func()) (end *Stop) {
 			end = &cause
 		default:
 			t.report(Finding{
-				Subject: SubjectChecker, Outcome: Warn, Offset: -1,
+				Subject: OfChecker, Outcome: Warn, Offset: -1,
 				Requirement: "the checker does not panic",
 				Expected:    "a verdict", Observed: fmt.Sprintf("panic: %v\n%s", cause, debug.Stack()),
 			})
@@ -355,10 +355,10 @@ func (t *T) pastDeadline() bool {
 // report adds a finding to the result.
 func (t *T) report(f Finding) {
 	if f.Subject == "" {
-		f.Subject = SubjectCluster
+		f.Subject = OfCluster
 	}
 	f.Harm = cmp.Or(f.Harm, HarmOther)
-	f.TxnVersion = t.TxnVersion.String()
+	f.Level = t.TxnVersion.String()
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if f.Exchanges == nil {

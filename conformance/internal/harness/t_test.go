@@ -33,12 +33,12 @@ func TestConcurrentlyReportsFirstStop(t *testing.T) {
 		end := tr.Try(func() {
 			tr.Concurrently(
 				func() { tr.Sleep(time.Minute, "cancellation") },
-				func() { tr.Skip(ReasonConfigRejected, "x") },
+				func() { tr.Skip(ReasonRefused, "x") },
 				func() { tr.WaitUntil(time.Minute, "cancellation", func() bool { return false }) },
 			)
 		})
 		require.Less(t, time.Since(begin), 30*time.Second)
-		require.Equal(t, &Stop{Outcome: Skip, Reason: ReasonConfigRejected, Detail: "x"}, end)
+		require.Equal(t, &Stop{Outcome: Skip, Reason: ReasonRefused, Detail: "x"}, end)
 		require.NoError(t, tr.ctx.Err(), "the scenario's context must stay valid for the final checks")
 	})
 }
@@ -62,7 +62,7 @@ func TestRetryUsesNewNames(t *testing.T) {
 
 func TestMergeResultsAcrossTxnVersions(t *testing.T) {
 	pass, fail := Result{Outcome: Pass}, Result{Outcome: Fail, Findings: []Finding{{Outcome: Fail}}}
-	skip := Result{Outcome: Skip, Reason: ReasonConfigRejected}
+	skip := Result{Outcome: Skip, Reason: ReasonRefused}
 	inconclusive, flaky := Result{Outcome: Inconclusive, Reason: "cut"}, Result{Outcome: Warn, Reason: "flaky"}
 	for _, k := range []struct {
 		name        string
@@ -78,7 +78,7 @@ func TestMergeResultsAcrossTxnVersions(t *testing.T) {
 		{"fail then inconclusive", fail, inconclusive, Fail, "", ""},
 		{"pass then inconclusive", pass, inconclusive, Inconclusive, "cut", ""},
 		{"inconclusive then warn", inconclusive, flaky, Inconclusive, "cut", ""},
-		{"both skipped", skip, skip, Skip, ReasonConfigRejected, ""},
+		{"both skipped", skip, skip, Skip, ReasonRefused, ""},
 		{"TV1 skipped", skip, pass, Pass, "", "skipped at TV1: config-refused"},
 		{"TV2 skipped", pass, skip, Pass, "", "skipped at TV2: config-refused"},
 		{"flaky", pass, flaky, Warn, "flaky", ""},
@@ -89,8 +89,8 @@ func TestMergeResultsAcrossTxnVersions(t *testing.T) {
 			r.merge(TV2, k.then)
 			require.Equal(t, k.want, r.Outcome)
 			require.Equal(t, k.reason, r.Reason)
-			require.Equal(t, []string{"TV1", "TV2"}, r.TxnVersions)
-			require.Equal(t, k.note, strings.Join(r.Notes, ","))
+			require.Equal(t, []string{"TV1", "TV2"}, r.Levels)
+			require.Equal(t, k.note, strings.Join(r.Facts, ","))
 		})
 	}
 }

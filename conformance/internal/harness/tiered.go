@@ -25,7 +25,7 @@ func (t *T) NewTieredPartition(configs ...string) (p model.Partition, size int) 
 		t.TopicConfig(p.Topic, "local.retention.ms")
 	})
 	if end != nil {
-		if end.Reason == ReasonConfigRejected {
+		if end.Reason == ReasonRefused {
 			end.Reason = ReasonNoTiering
 		}
 		end.Propagate()

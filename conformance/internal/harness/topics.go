@@ -263,7 +263,7 @@ func (t *T) sharedPartitions(n int32) []model.Partition {
 // Metadata, for clusters without CreateTopics.
 func (t *T) autoCreateTopic(name string, partitions int32, configs []string) {
 	if len(configs) > 0 {
-		t.Skip(ReasonUnsupportedAPI, "the cluster does not support CreateTopics, required for a topic with "+strings.Join(configs, " "))
+		t.Skip(ReasonAbsent, "the cluster does not support CreateTopics, required for a topic with "+strings.Join(configs, " "))
 	}
 	var topic kmsg.MetadataResponseTopic
 	t.WaitUntil(t.Scale(SettleTimeout), "topic auto-creation", func() bool {
@@ -277,6 +277,6 @@ func (t *T) autoCreateTopic(name string, partitions int32, configs []string) {
 	case topic.ErrorCode == kerr.InvalidReplicationFactor.Code:
 		t.stopCreateTimedOut(topic.ErrorCode)
 	case topic.ErrorCode != 0 || len(topic.Partitions) < int(partitions):
-		t.Skip(ReasonUnsupportedAPI, "the cluster does not support CreateTopics and did not auto-create a suitable topic")
+		t.Skip(ReasonAbsent, "the cluster does not support CreateTopics and did not auto-create a suitable topic")
 	}
 }

@@ -115,7 +115,7 @@ func TestSharedTopics(t *testing.T) {
 			shared++
 		}
 	}
-	txnVersions := len(report.Results[0].TxnVersions)
+	txnVersions := len(report.Results[0].Levels)
 	require.Equal(t, txnVersions, shared, "%v", topics) // each transaction version uses 80 of a topic's 100 partitions
 	require.Len(t, topics, shared+4*txnVersions)
 	require.Len(t, partitions, 240*txnVersions)
@@ -261,7 +261,7 @@ func TestRejectedTopicSkipDetail(t *testing.T) {
 		reason string
 		detail string
 	}{
-		{kerr.InvalidConfig, harness.ReasonConfigRejected, "-0 with segment.bytes=7: INVALID_CONFIG: segment.bytes is too small"},
+		{kerr.InvalidConfig, harness.ReasonRefused, "-0 with segment.bytes=7: INVALID_CONFIG: segment.bytes is too small"},
 		{kerr.TopicAuthorizationFailed, harness.ReasonNotAuthorized, "-0: TOPIC_AUTHORIZATION_FAILED, needs Create on the topic"},
 	} {
 		kafkatest.Virtual(t, kafkatest.Config{}, func(t *testing.T, c *kafkatest.Cluster) {
@@ -302,5 +302,5 @@ func TestTopicPolicyViolationSkipsScenario(t *testing.T) {
 	}}
 	r, _ := harnesstest.RunWithFault(t, declining, nil, harnesstest.NewCase(func(t *harness.T) { t.NewPartition("cleanup.policy=compact") }))
 	require.Equal(t, harness.Skip, r.Outcome, r.Reason)
-	require.Equal(t, harness.ReasonConfigRejected, r.Reason)
+	require.Equal(t, harness.ReasonRefused, r.Reason)
 }

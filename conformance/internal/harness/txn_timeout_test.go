@@ -57,7 +57,7 @@ func TestPartitionIsIdleAfterTimeoutAbort(t *testing.T) {
 		require.True(t, tr.TryWaitStable(p))
 	})
 	require.Equal(t, harness.Pass, result.Outcome, result.Reason)
-	require.Equal(t, 1, result.InvariantChecks["U12"])
+	require.Equal(t, 1, result.Judged["U12"])
 }
 
 // If the log lacks a transaction's records, an abort cannot be verified. Missing

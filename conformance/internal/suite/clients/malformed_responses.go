@@ -38,7 +38,7 @@ func leniency(t *harness.T) {
 
 // describeReplay replays a response to r and describes the result.
 func describeReplay(r harness.Replayer, w harness.ExpectedRecords, resp *kmsg.FetchResponseTopicPartition) string {
-	var got []harness.Record
+	var got []harness.Delivered
 	err := harness.CallConsumer(func() (err error) {
 		got, err = r.Replay(w.Assignment(), resp)
 		return err

@@ -75,7 +75,7 @@ func wantState(t *harness.T, r *harness.Reader, l *model.Log, end int64) {
 	if !reportsState(r) {
 		t.NoteOnce("client " + r.Consumer.Name() + " does not report its position, end offset or lag")
 	}
-	want := harness.ConsumerState{Position: end, End: end}
+	want := harness.State{Position: end, End: end}
 	t.ExpectConsumer(r.Consumer, matches(), r.Partition, r.State.Position, stateString(want), stateString(r.State))
 }
 
@@ -107,7 +107,7 @@ func positionAt(r *harness.Reader, l *model.Log, end int64) int64 {
 // equalOrUnreported reports whether a value equals want or is unreported (negative).
 func equalOrUnreported(got, want int64) bool { return got < 0 || got == want }
 
-func stateString(s harness.ConsumerState) string {
+func stateString(s harness.State) string {
 	return fmt.Sprintf("position %d, end %d, lag %d", s.Position, s.End, s.Lag)
 }
 

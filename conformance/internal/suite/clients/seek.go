@@ -40,7 +40,7 @@ const (
 
 // seekWith consumes from every offset with c, reusing one session if it supports
 // seeking. The order is random so that most seeks are long.
-func seekWith(t *harness.T, c harness.Consumer, expected harness.ExpectedRecords, order []int) {
+func seekWith(t *harness.T, c harness.Client, expected harness.ExpectedRecords, order []int) {
 	var r *harness.Reader
 	defer func() {
 		if r != nil {
@@ -70,7 +70,7 @@ func seekWith(t *harness.T, c harness.Consumer, expected harness.ExpectedRecords
 
 // seekOrReopen returns a reader positioned at w.Start. It seeks r if possible and
 // otherwise opens a new reader. It returns nil if the consumer cannot be opened.
-func seekOrReopen(t *harness.T, r *harness.Reader, c harness.Consumer, w harness.ExpectedRecords) *harness.Reader {
+func seekOrReopen(t *harness.T, r *harness.Reader, c harness.Client, w harness.ExpectedRecords) *harness.Reader {
 	if r != nil {
 		if s, ok := r.Session.(harness.Seeker); ok {
 			r.Records = nil

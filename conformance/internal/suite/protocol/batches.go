@@ -32,7 +32,7 @@ func compressionMatrix(t *harness.T) {
 	compressed := 0
 	for _, c := range codecs {
 		if c.name == "zstd" && (!t.Features().Supports(kmsg.Produce, 7) || !t.Features().Supports(kmsg.Fetch, 10)) { // KIP-110
-			t.Notef("zstd: %s", harness.ReasonUnsupportedAPI)
+			t.Notef("zstd: %s", harness.ReasonAbsent)
 			continue
 		}
 		for _, topicLevel := range []bool{false, true} {

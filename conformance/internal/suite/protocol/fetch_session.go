@@ -28,7 +28,7 @@ func incrementalSession(t *harness.T) {
 	s.next()
 	if s.id == 0 {
 		t.Notef("the broker did not create a fetch session")
-		t.Skip(harness.ReasonUnsupportedAPI, "the broker did not create a fetch session")
+		t.Skip(harness.ReasonAbsent, "the broker did not create a fetch session")
 	}
 	t.Precondition(true, "") // a session exists; the rest of the precondition is checked below
 	for round := range sessionRounds {

@@ -58,7 +58,7 @@ func (x *randomRun) reportClusterAnomalies(summary string) {
 	found, _ := x.check.Anomalies()
 	for _, a := range found {
 		if consumerName(a.Reader) == "" {
-			x.report(harness.SubjectCluster, a, summary)
+			x.report(harness.OfCluster, a, summary)
 		}
 	}
 }
@@ -85,7 +85,7 @@ func (x *randomRun) checkDigests(i int, w harness.ExpectedRecords) {
 // sizes. It returns the number of fetches.
 func (x *randomRun) rereadFrom(i int, w harness.ExpectedRecords, random *rand.Rand) (fetches int) {
 	from := w.Start + random.Int64N(w.End-w.Start)
-	var got []harness.Record
+	var got []harness.Delivered
 	spec := harness.FetchSpec{Isolation: model.ReadCommitted, Lane: laneOf("reread", i)}
 	for next := from; next < w.End; {
 		spec.PartitionMaxBytes = 1 + random.Int32N(maxRandomFetchBytes)
@@ -105,7 +105,7 @@ func (x *randomRun) rereadFrom(i int, w harness.ExpectedRecords, random *rand.Ra
 		got = append(got, records...)
 		next = a.End()
 	}
-	got = slices.DeleteFunc(got, func(d harness.Record) bool { return d.Offset >= w.End })
+	got = slices.DeleteFunc(got, func(d harness.Delivered) bool { return d.Offset >= w.End })
 	if d := w.From(from).Diff(got); d != nil {
 		x.check.Report(history.Anomaly{
 			Kind: history.Changed, Reader: fetchReader, Partition: i, Offset: d.Offset,
@@ -140,7 +140,7 @@ func (x *randomRun) reportConsumerAnomalies(i int, found []history.Anomaly, summ
 		case x.hasClusterAnomaly() || j.ClusterAtFault(harness.OtherMismatch):
 			x.t.NoteOnce(fmt.Sprintf("client %s: %s, caused by incorrect broker responses", name, a.Kind))
 		default:
-			x.report(harness.SubjectConsumer(name), a, summary)
+			x.report(harness.OfClient(name), a, summary)
 		}
 	}
 	for _, r := range j.Readers {

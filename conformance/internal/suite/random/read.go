@@ -136,7 +136,7 @@ func (x *randomRun) checkLSO(i int, a harness.FetchResult, bounds *model.Monoton
 	}
 }
 
-func historyRecords(records []harness.Record) []history.Record {
+func historyRecords(records []harness.Delivered) []history.Record {
 	out := make([]history.Record, len(records))
 	for k, d := range records {
 		out[k] = history.Record{Offset: d.Offset, Value: d.Value}
@@ -154,7 +154,7 @@ type partitionConsumer struct {
 }
 
 // openConsumers starts every consumer under test on every partition.
-func (x *randomRun) openConsumers(consumers []harness.Consumer) {
+func (x *randomRun) openConsumers(consumers []harness.Client) {
 	network := x.consumerNetwork()
 	for _, c := range consumers {
 		seen := x.check.NewReader(clientReader(c))
@@ -175,7 +175,7 @@ func (x *randomRun) openConsumers(consumers []harness.Consumer) {
 // clientPrefix prefixes the reader names of the consumers under test.
 const clientPrefix = "client "
 
-func clientReader(c harness.Consumer) string { return clientPrefix + c.Name() }
+func clientReader(c harness.Client) string { return clientPrefix + c.Name() }
 
 func (x *randomRun) consumerTasks() (all []func()) {
 	for _, r := range x.consumers {

@@ -148,7 +148,7 @@ func newRandomRun(t *harness.T, plan history.Plan) *randomRun {
 }
 
 // execute runs the producers and readers until all records are written and read.
-func (x *randomRun) execute(consumers []harness.Consumer) {
+func (x *randomRun) execute(consumers []harness.Client) {
 	x.openConsumers(consumers)
 	defer x.closeConsumers()
 	x.t.Concurrently(slices.Concat(x.producerTasks(), x.readerTasks(), x.consumerTasks(), x.outageTasks(), []func(){x.settle})...)

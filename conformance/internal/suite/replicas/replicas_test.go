@@ -104,7 +104,7 @@ func TestNoScenarioPassesWithoutItsSituation(t *testing.T) {
 				t.Log(r.Reason, r.Detail)
 				require.Contains(t, []harness.Outcome{harness.Inconclusive, harness.Skip}, r.Outcome, harnesstest.FormatFindings(r))
 				require.NotEqual(t, harness.CauseChecker, r.Cause)
-				require.NotEqual(t, harness.ReasonConfigRejected, r.Reason)
+				require.NotEqual(t, harness.ReasonRefused, r.Reason)
 				require.Empty(t, report.Left)
 			})
 		})

@@ -136,7 +136,7 @@ func (q *queue) mismatch(r acquiredRange, batches []model.Batch) *harness.Mismat
 	}
 	// The response may have records that compaction has removed since.
 	for _, record := range logged {
-		if !slices.ContainsFunc(returned, func(other harness.Record) bool {
+		if !slices.ContainsFunc(returned, func(other harness.Delivered) bool {
 			return other.Offset == record.Offset && harness.EqualNullable(other.Key, record.Key) && harness.EqualNullable(other.Value, record.Value)
 		}) {
 			return &harness.Mismatch{Offset: record.Offset, Description: fmt.Sprintf("the record at offset %d is missing or different", record.Offset)}
@@ -146,7 +146,7 @@ func (q *queue) mismatch(r acquiredRange, batches []model.Batch) *harness.Mismat
 }
 
 // recordsIn returns the data records in a range.
-func recordsIn(r acquiredRange, batches []model.Batch) (out []harness.Record, err error) {
+func recordsIn(r acquiredRange, batches []model.Batch) (out []harness.Delivered, err error) {
 	for i := range batches {
 		b := &batches[i]
 		if b.Control() || b.Last < r.FirstOffset || b.Base > r.LastOffset {
@@ -164,7 +164,7 @@ func recordsIn(r acquiredRange, batches []model.Batch) (out []harness.Record, er
 		}
 		for _, record := range records {
 			if r.FirstOffset <= record.Offset && record.Offset <= r.LastOffset {
-				out = append(out, harness.Record{Offset: record.Offset, Key: record.Key, Value: record.Value})
+				out = append(out, harness.Delivered{Offset: record.Offset, Key: record.Key, Value: record.Value})
 			}
 		}
 	}

@@ -237,12 +237,12 @@ func (c *compacted) asWritten() *model.Log {
 // key.
 type latestValues struct {
 	harness.ExpectedRecords
-	at     map[int64]harness.Record
+	at     map[int64]harness.Delivered
 	latest map[string]int64 // offset of each key's last committed record
 }
 
 func (c *compacted) latestValues(l *model.Log) latestValues {
-	v := latestValues{ExpectedRecords: harness.ExpectedRecords{Log: l, End: l.LSO()}, at: map[int64]harness.Record{}, latest: map[string]int64{}}
+	v := latestValues{ExpectedRecords: harness.ExpectedRecords{Log: l, End: l.LSO()}, at: map[int64]harness.Delivered{}, latest: map[string]int64{}}
 	offsets, err := l.VisibleOffsets(0, v.End)
 	if err == nil {
 		v.Records, err = harness.RecordsAt(l.Batches, offsets)
@@ -260,7 +260,7 @@ func (c *compacted) latestValues(l *model.Log) latestValues {
 // mismatches returns the mismatches in the records consumed from a compacted log.
 // The records must be committed and unmodified, and must include the last record
 // of each key.
-func (v latestValues) mismatches(got map[int64]harness.Record) (mismatches []harness.Mismatch) {
+func (v latestValues) mismatches(got map[int64]harness.Delivered) (mismatches []harness.Mismatch) {
 	for offset, d := range got {
 		was, visible := v.at[offset]
 		switch {
@@ -280,7 +280,7 @@ func (v latestValues) mismatches(got map[int64]harness.Record) (mismatches []har
 
 // superseded returns the number of superseded records that compaction removed
 // and the number that remain in got. It ignores filler records.
-func (v latestValues) superseded(got map[int64]harness.Record) (removed, left int) {
+func (v latestValues) superseded(got map[int64]harness.Delivered) (removed, left int) {
 	for _, d := range v.Records {
 		if v.latest[string(d.Key)] == d.Offset || !strings.HasPrefix(string(d.Key), keyPrefix) {
 			continue
@@ -295,14 +295,14 @@ func (v latestValues) superseded(got map[int64]harness.Record) (removed, left in
 }
 
 // lacks reports whether any committed record is missing from got.
-func (v latestValues) lacks(got map[int64]harness.Record) bool {
-	return slices.ContainsFunc(v.Records, func(d harness.Record) bool { _, ok := got[d.Offset]; return !ok })
+func (v latestValues) lacks(got map[int64]harness.Delivered) bool {
+	return slices.ContainsFunc(v.Records, func(d harness.Delivered) bool { _, ok := got[d.Offset]; return !ok })
 }
 
 // visibleRecords returns, by offset, the records that a read_committed consumer would
 // deliver given the broker's Fetch responses.
-func (c *compacted) visibleRecords() map[int64]harness.Record {
-	out := map[int64]harness.Record{}
+func (c *compacted) visibleRecords() map[int64]harness.Delivered {
+	out := map[int64]harness.Delivered{}
 	start := c.T.ListOffset(c.Partition, model.ReadUncommitted, harness.EarliestTimestamp) // compaction may advance the log start offset
 	c.T.ForEachStableFetch(c.Partition, start, harness.FetchSpec{Isolation: model.ReadCommitted}, func(a harness.FetchResult) {
 		records, err := harness.VisibleRecords(a.FetchObservation)
@@ -322,7 +322,7 @@ func (c *compacted) visibleRecords() map[int64]harness.Record {
 // were correct.
 func (c *compacted) wantCleaned(class harness.Class, l *model.Log) (cleaned, correct bool) {
 	v := c.latestValues(l)
-	got := map[int64]harness.Record{}
+	got := map[int64]harness.Delivered{}
 	begun := time.Now()
 	for wait := 10 * harness.PollInterval; ; wait = min(2*wait, 5*time.Second) {
 		correct = c.wantNoMismatch(class, "only committed records at read_committed, including the last record of each key", func() []harness.Mismatch {

@@ -46,22 +46,22 @@ func TestCompactedLogMismatches(t *testing.T) {
 	)
 	c := &compacted{ExpectedLog: &harness.ExpectedLog{Partition: p0}}
 	v := c.latestValues(l)
-	all := map[int64]harness.Record{}
+	all := map[int64]harness.Delivered{}
 	for i, value := range map[int64]string{0: "k1 old", 2: "k1 new", 3: "k2 only", 5: "k1 aborted", 7: "k1 open"} {
-		all[i] = harness.Record{Offset: i, Key: []byte(value[:2]), Value: []byte(value[3:])}
+		all[i] = harness.Delivered{Offset: i, Key: []byte(value[:2]), Value: []byte(value[3:])}
 	}
-	got := func(offsets ...int64) map[int64]harness.Record {
-		out := map[int64]harness.Record{}
+	got := func(offsets ...int64) map[int64]harness.Delivered {
+		out := map[int64]harness.Delivered{}
 		for _, o := range offsets {
 			out[o] = all[o]
 		}
 		return out
 	}
 	altered := got(2, 3)
-	altered[3] = harness.Record{Offset: 3, Key: []byte("k2"), Value: []byte("other")}
+	altered[3] = harness.Delivered{Offset: 3, Key: []byte("k2"), Value: []byte("other")}
 	for _, test := range []struct {
 		name   string
-		got    map[int64]harness.Record
+		got    map[int64]harness.Delivered
 		faults []string
 		gone   int
 		left   int

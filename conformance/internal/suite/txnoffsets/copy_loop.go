@@ -84,8 +84,8 @@ func readProcessWrite(t *harness.T) {
 	for i := range c.out {
 		c.out[i].after = follow(t, c.out[i].p, func() bool { return true })
 	}
-	c.wantEachOnce("a consumer reading during the copy", want, func(o output) []harness.Record { return o.during })
-	c.wantEachOnce("a consumer reading after the copy", want, func(o output) []harness.Record { return o.after })
+	c.wantEachOnce("a consumer reading during the copy", want, func(o output) []harness.Delivered { return o.during })
+	c.wantEachOnce("a consumer reading after the copy", want, func(o output) []harness.Delivered { return o.after })
 	for _, w := range workers {
 		w.wantPosition("at the end")
 	}
@@ -130,7 +130,7 @@ func (c *copyJob) workers() []*copier {
 
 // wantEachOnce asserts that a consumer of the outputs received each copy in want
 // exactly once, and nothing else.
-func (c *copyJob) wantEachOnce(consumer string, want []string, read func(output) []harness.Record) {
+func (c *copyJob) wantEachOnce(consumer string, want []string, read func(output) []harness.Delivered) {
 	seen := map[string]string{} // location of each copy's first occurrence
 	for _, o := range c.out {
 		for _, d := range read(o) {
@@ -158,7 +158,7 @@ func (c *copyJob) wantEachOnce(consumer string, want []string, read func(output)
 // after the copy.
 type output struct {
 	p             model.Partition
-	during, after []harness.Record
+	during, after []harness.Delivered
 }
 
 // copier is a worker that copies one input.
@@ -265,7 +265,7 @@ func (k *copier) wantPosition(when string) bool {
 }
 
 // read returns the next few records of the input.
-func (k *copier) read() []harness.Record {
+func (k *copier) read() []harness.Delivered {
 	spec := harness.FetchSpec{Isolation: model.ReadCommitted, Lane: fmt.Sprintf("copier %d", k.index), PartitionMaxBytes: copyBytes}
 	for deadline := time.Now().Add(k.t.Scale(harness.SettleTimeout)); ; {
 		a := k.t.Fetch(k.in.Partition, k.position, spec)
@@ -286,7 +286,7 @@ func (k *copier) read() []harness.Record {
 
 // write distributes copies of the records across the outputs and returns the
 // next input offset.
-func (k *copier) write(records []harness.Record) (next int64) {
+func (k *copier) write(records []harness.Delivered) (next int64) {
 	values := make([][][]byte, len(k.out))
 	for _, d := range records {
 		to := int(d.Offset) % len(k.out)
@@ -318,7 +318,7 @@ func wantedCopies(workers []*copier) []string {
 
 // follow reads a partition at read_committed from offset 0 until written returns
 // true and the position reaches the high watermark.
-func follow(t *harness.T, p model.Partition, written func() bool) (got []harness.Record) {
+func follow(t *harness.T, p model.Partition, written func() bool) (got []harness.Delivered) {
 	spec := harness.FetchSpec{Isolation: model.ReadCommitted, Lane: "follower of " + p.String(), MaxWait: 100 * time.Millisecond}
 	idle := time.Now()
 	for from := int64(0); ; {

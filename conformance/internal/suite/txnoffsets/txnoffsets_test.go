@@ -12,16 +12,16 @@ import (
 )
 
 func TestWantEachOnce(t *testing.T) {
-	copies := func(values ...string) (out []harness.Record) {
+	copies := func(values ...string) (out []harness.Delivered) {
 		for i, v := range values {
-			out = append(out, harness.Record{Offset: int64(i), Value: []byte(v)})
+			out = append(out, harness.Delivered{Offset: int64(i), Value: []byte(v)})
 		}
 		return out
 	}
 	out := []model.Partition{{Topic: "out"}, {Topic: "out", Index: 1}}
 	for _, test := range []struct {
 		name          string
-		first, second []harness.Record
+		first, second []harness.Delivered
 		want          []string
 	}{
 		{"exactly once", copies("a", "b"), copies("c"), nil},
@@ -33,7 +33,7 @@ func TestWantEachOnce(t *testing.T) {
 		t.Run(test.name, func(t *testing.T) {
 			r := harnesstest.RunOnce(t, harness.TV1, func(tr *harness.T) {
 				c := &copyJob{t: tr, out: []output{{p: out[0], after: test.first}, {p: out[1], after: test.second}}}
-				c.wantEachOnce("a consumer", []string{"a", "b", "c"}, func(o output) []harness.Record { return o.after })
+				c.wantEachOnce("a consumer", []string{"a", "b", "c"}, func(o output) []harness.Delivered { return o.after })
 			})
 			var got []string
 			for _, f := range r.Findings {
