@@ -1,10 +1,7 @@
 package conformance
 
 import (
-	"context"
 	"slices"
-
-	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"example.com/readcommitted/conformance/internal/harness"
 )
@@ -23,7 +20,7 @@ func convertAll[From, To any](values []From, convert func(From) To) []To {
 func (c Config) harnessOptions() harness.Options {
 	return harness.Options{
 		ClientOpts: c.Options, Prefix: c.Prefix(), Profile: harness.Profile(c.Profile),
-		Consumers: convertAll(c.Clients, adaptClient),
+		Consumers: c.Clients,
 		Seed:      c.Seed, TimeoutScale: c.Slow, Parallel: c.Parallel, MaxTime: c.MaxTime, SoakTime: c.SoakTime,
 		Keep: c.Keep, TopicConfig: c.TopicConfig, AllowAdmin: c.AllowAdmin, ReuseTopics: c.ReuseTopics, Hook: c.Hook,
 		AssertionsOnly: c.assertionsOnly, FailFast: c.failFast,
@@ -60,55 +57,3 @@ func newFinding(f harness.Finding) Finding {
 	}
 	return out
 }
-
-// adaptClient wraps a client for the harness. The wrappers implement the optional
-// Replayer and Seeker interfaces only if the wrapped values do.
-func adaptClient(c Client) harness.Client {
-	if replayer, ok := c.(Replayer); ok {
-		return replayerAdapter{clientAdapter{c}, replayer}
-	}
-	return clientAdapter{c}
-}
-
-type clientAdapter struct{ Client }
-
-func (a clientAdapter) Open(ctx context.Context, from harness.Assignment) (harness.Session, error) {
-	session, err := a.Client.Open(ctx, Assignment(from))
-	if err != nil {
-		return nil, err
-	}
-	if seeker, ok := session.(Seeker); ok {
-		return seekerAdapter{sessionAdapter{session}, seeker}, nil
-	}
-	return sessionAdapter{session}, nil
-}
-
-type replayerAdapter struct {
-	clientAdapter
-	replayer Replayer
-}
-
-func (a replayerAdapter) Replay(from harness.Assignment, resp *kmsg.FetchResponseTopicPartition) ([]harness.Delivered, error) {
-	records, err := a.replayer.Replay(Assignment(from), resp)
-	return convertAll(records, harnessRecord), err
-}
-
-type sessionAdapter struct{ Session }
-
-func (a sessionAdapter) Next(ctx context.Context) ([]harness.Delivered, error) {
-	records, err := a.Session.Next(ctx)
-	return convertAll(records, harnessRecord), err
-}
-
-func (a sessionAdapter) State() harness.State {
-	return harness.State(a.Session.State())
-}
-
-type seekerAdapter struct {
-	sessionAdapter
-	seeker Seeker
-}
-
-func (a seekerAdapter) SeekTo(offset int64) { a.seeker.SeekTo(offset) }
-
-func harnessRecord(d Delivered) harness.Delivered { return harness.Delivered(d) }

@@ -71,7 +71,7 @@ func TestConversionsSetEveryField(t *testing.T) {
 		}},
 	})
 	options := Config{
-		Options: []kgo.Opt{}, Clients: []Client{stubClient{}}, Seed: 1, MaxTime: 1, TopicConfig: map[string]string{},
+		Options: []kgo.Opt{}, Clients: []Client{&fakeConsumer{}}, Seed: 1, MaxTime: 1, TopicConfig: map[string]string{},
 		Keep: true, AllowAdmin: true, ReuseTopics: true, assertionsOnly: true, failFast: true,
 		Hook: func(context.Context, string, int32) error { return nil },
 	}.withDefaults().harnessOptions()
@@ -82,33 +82,4 @@ func TestConversionsSetEveryField(t *testing.T) {
 			require.False(t, value.IsZero(), "%s.%s is not set", v.Type(), field.Name)
 		}
 	}
-}
-
-type stubClient struct {
-	Client
-	session Session
-}
-
-func (c stubClient) Open(context.Context, Assignment) (Session, error) { return c.session, nil }
-
-type stubSeeker struct {
-	Session
-	offset int64
-}
-
-func (s *stubSeeker) SeekTo(offset int64) { s.offset = offset }
-
-func TestAdaptersPreserveOptionalInterfaces(t *testing.T) {
-	require.Implements(t, (*harness.Replayer)(nil), adaptClient(&fakeConsumer{}))
-	require.NotImplements(t, (*harness.Replayer)(nil), adaptClient(stubClient{}))
-
-	session, err := adaptClient(stubClient{session: &fakeSession{}}).Open(t.Context(), harness.Assignment{})
-	require.NoError(t, err)
-	require.NotImplements(t, (*harness.Seeker)(nil), session)
-
-	seeker := &stubSeeker{}
-	session, err = adaptClient(stubClient{session: seeker}).Open(t.Context(), harness.Assignment{})
-	require.NoError(t, err)
-	session.(harness.Seeker).SeekTo(7)
-	require.EqualValues(t, 7, seeker.offset)
 }

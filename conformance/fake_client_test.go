@@ -168,7 +168,7 @@ func (s *fakeSession) process(resp *kmsg.FetchResponseTopicPartition) ([]Deliver
 	}
 	s.updateState(v)
 	s.detectAnomalies(v, offsets)
-	return s.applyBug(v, convertAll(got, func(r harness.Delivered) Delivered { return Delivered(r) }))
+	return s.applyBug(v, got)
 }
 
 func (s *fakeSession) updateState(v *model.FetchObservation) {
