@@ -7,16 +7,13 @@ import (
 	"example.com/readcommitted/conformance/internal/harness"
 )
 
-// Right is an ACL operation, such as Read, on a resource type: topic, group,
-// transactional-id or cluster.
-type Right struct {
-	Resource  string `json:"resource"`
-	Operation string `json:"operation"`
-}
+// Right is an ACL: an Operation, such as Read, on a type of Resource, which is topic,
+// group, transactional-id or cluster.
+type Right = harness.Right
 
 // alternativeOperations maps an ACL to another operation that newer brokers also accept.
 // Since Kafka 3.8, Alter authorizes WriteTxnMarkers (KIP-1037).
-var alternativeOperations = map[Right]string{{harness.ResourceCluster, "ClusterAction"}: "Alter"}
+var alternativeOperations = map[Right]string{{Resource: harness.ResourceCluster, Operation: "ClusterAction"}: "Alter"}
 
 // RightNeeded is an ACL that a run needs, with the scenarios that depend on it.
 type RightNeeded struct {
@@ -48,16 +45,16 @@ func (e *Examination) Rights() []RightNeeded {
 		for _, request := range f.Requests {
 			for _, r := range harness.RequiredACLs[request] {
 				if request == harness.DescribeBrokerConfigs {
-					add(Right(r), "") // optional for the scenario
+					add(r, "") // optional for the scenario
 					continue
 				}
-				add(Right(r), s.ID)
+				add(r, s.ID)
 			}
 		}
 		if f.Groups > 0 {
-			add(Right{harness.ResourceGroup, "Delete"}, "") // for cleanup
+			add(Right{Resource: harness.ResourceGroup, Operation: "Delete"}, "") // for cleanup
 		}
-		add(Right{harness.ResourceTopic, "Delete"}, "")
+		add(Right{Resource: harness.ResourceTopic, Operation: "Delete"}, "")
 	}
 	order := []string{harness.ResourceTopic, harness.ResourceGroup, harness.ResourceTransactionalID, harness.ResourceCluster}
 	slices.SortStableFunc(out, func(a, b RightNeeded) int {

@@ -52,7 +52,7 @@ func newCatalogue() []*Scenario {
 
 // OfProfile returns the scenarios that profile p runs.
 func OfProfile(p Profile) []*Scenario {
-	return slices.DeleteFunc(Scenarios(), func(s *Scenario) bool { return !p.includes(s.Profile) })
+	return slices.DeleteFunc(Scenarios(), func(s *Scenario) bool { return !p.Includes(s.Profile) })
 }
 
 // Find returns the scenario with the given ID, ignoring case, or nil if there is
@@ -97,3 +97,11 @@ var familyNames = map[string]string{
 // FamilyName returns the title of the family with the given letter, or "" if the
 // letter is unknown.
 func FamilyName(letter string) string { return familyNames[letter] }
+
+func convertAll[From, To any](values []From, convert func(From) To) []To {
+	out := slices.Grow([]To(nil), len(values))
+	for _, v := range values {
+		out = append(out, convert(v))
+	}
+	return out
+}

@@ -83,14 +83,14 @@ func TestCompareConsumersOutsideFamilyC(t *testing.T) {
 			}.withDefaults())
 			require.NoError(t, err)
 			defer r.Close()
-			result := newResult(r.RunAttempt(t.Context(), &harness.Case{
+			result := r.RunAttempt(t.Context(), &harness.Case{
 				ID: "M-99", Class: harness.Info, Requirement: "unrelated requirement",
 				Run: func(t *harness.T) {
 					l := t.WriteInterleavedLog()
 					t.CompareConsumers(l.Partition, model.ReadCommitted)
 					t.CompareConsumers(l.Partition, model.ReadUncommitted)
 				},
-			}, harness.TV1, 1))
+			}, harness.TV1, 1)
 			if f == "" {
 				require.Equal(t, Pass, result.Outcome, "%s\n%s", result.Reason, formatFindings(result))
 				continue

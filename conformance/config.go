@@ -127,11 +127,21 @@ func (c Config) selected() []*Scenario {
 	var out []*Scenario
 	for _, s := range Scenarios() {
 		named := slices.ContainsFunc(c.Select, s.matches) || slices.ContainsFunc(c.Require, s.matches)
-		if named || len(c.Select) == 0 && c.Profile.includes(s.Profile) {
+		if named || len(c.Select) == 0 && c.Profile.Includes(s.Profile) {
 			out = append(out, s)
 		}
 	}
 	return out
+}
+
+func (c Config) harnessOptions() harness.Options {
+	return harness.Options{
+		ClientOpts: c.Options, Prefix: c.Prefix(), Profile: c.Profile,
+		Consumers: c.Clients,
+		Seed:      c.Seed, TimeoutScale: c.Slow, Parallel: c.Parallel, MaxTime: c.MaxTime, SoakTime: c.SoakTime,
+		Keep: c.Keep, TopicConfig: c.TopicConfig, AllowAdmin: c.AllowAdmin, ReuseTopics: c.ReuseTopics, Hook: c.Hook,
+		AssertionsOnly: c.assertionsOnly, FailFast: c.failFast,
+	}
 }
 
 // NamePrefix is the prefix of every topic, group and transactional ID that the
@@ -149,4 +159,4 @@ const DefaultSoakTime = harness.DefaultSoakTime
 
 // SharedPartitions is the partition count of a shared topic. See
 // [Config.ReuseTopics].
-const SharedPartitions = 100
+const SharedPartitions = harness.SharedPartitions

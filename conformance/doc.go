@@ -11,6 +11,11 @@
 // each transaction. The checker shares no filter with this module's consumer. To
 // test a consumer, implement [Client].
 //
+// Types such as [Result] and [Finding] are aliases, because the scenarios in the internal
+// packages fill them in. To list every field of one, run for example:
+//
+//	go doc example.com/readcommitted/conformance/internal/harness Finding
+//
 // # Invariants
 //
 // Every Fetch response in every scenario is also checked against these

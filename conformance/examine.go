@@ -3,8 +3,6 @@ package conformance
 import (
 	"context"
 	"time"
-
-	"example.com/readcommitted/conformance/internal/harness"
 )
 
 // Examination is the result of a dry run. It lists the scenarios that would run
@@ -88,13 +86,12 @@ func (e *Examination) Time() time.Duration {
 // Makes returns the total footprint of the run and the IDs of the scenarios
 // whose footprint has not been measured.
 func (e *Examination) Makes() (total Footprint, unmeasured []string) {
-	var sum harness.Footprint
 	for _, s := range e.Running() {
 		f, ok := s.Footprint()
 		if !ok {
 			unmeasured = append(unmeasured, s.ID)
 		}
-		sum.Add(harness.Footprint(f))
+		total.Add(f)
 	}
-	return Footprint(sum), unmeasured
+	return total, unmeasured
 }

@@ -5,18 +5,13 @@ import (
 	"fmt"
 	"strings"
 	"sync"
+
+	"example.com/readcommitted/conformance/internal/harness"
 )
 
-// Footprint describes the resources that a scenario creates and the APIs that it
-// calls.
-type Footprint struct {
-	Topics           int      `json:"topics"`
-	Partitions       int      `json:"partitions"`
-	TransactionalIDs int      `json:"transactional_ids"`
-	Groups           int      `json:"groups"`
-	Bytes            int64    `json:"bytes"` // total size of the produced record batches
-	Requests         []string `json:"requests,omitempty"`
-}
+// Footprint counts the Topics, Partitions, TransactionalIDs and Groups that a scenario
+// creates, and the Bytes that it produces. Requests names the APIs that it calls.
+type Footprint = harness.Footprint
 
 // footprintsFile holds each scenario's footprint, measured on a cluster that
 // supports both transaction versions. TestFootprintsAreKnown generates it.

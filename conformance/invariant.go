@@ -5,7 +5,7 @@ import "slices"
 // Invariant describes a rule that the checker applies to the responses of every
 // scenario.
 type Invariant struct {
-	ID          string `json:"id"` // as in [Finding.Invariant]
+	ID          string `json:"id"` // as in a [Finding]'s Invariant
 	Name        string `json:"name"`
 	Requirement string `json:"requirement"`
 	Consequence string `json:"consequence"`

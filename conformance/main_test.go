@@ -35,7 +35,7 @@ func runScenario(t *testing.T, opts []kgo.Opt, change func(*Config), id string) 
 // runAttempt runs a single attempt of a scenario with transaction version 1.
 func runAttempt(t *testing.T, r *harness.Runner, id string, attempt int) Result {
 	t.Helper()
-	return newResult(r.RunAttempt(t.Context(), &Find(id).impl, harness.TV1, attempt))
+	return r.RunAttempt(t.Context(), &Find(id).impl, harness.TV1, attempt)
 }
 
 // runWithFault runs a scenario on a fake cluster through a proxy that injects

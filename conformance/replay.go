@@ -37,15 +37,14 @@ func (r *Report) Replay() []Replayed {
 				continue
 			}
 			replayed := Replayed{Result: result, Finding: f, Outcome: Pass}
-			violations, err := result.recheck(f)
+			violations, err := recheck(result, f)
 			if err != nil {
 				replayed.Outcome = Skip
 				replayed.Reason = err.Error()
 			}
 			for _, b := range violations {
-				current := harness.Outcome(replayed.Outcome)
-				if outcome, bad := harness.OutcomeOf(b.Severity); bad && b.Invariant == f.Invariant && harness.Worse(current, outcome) != current {
-					replayed.Outcome = Outcome(outcome)
+				if outcome, bad := harness.OutcomeOf(b.Severity); bad && b.Invariant == f.Invariant && harness.Worse(replayed.Outcome, outcome) != replayed.Outcome {
+					replayed.Outcome = outcome
 					replayed.Observed = b.Observed
 				}
 			}
@@ -56,11 +55,11 @@ func (r *Report) Replay() []Replayed {
 }
 
 // recheck checks the finding's invariant against the saved evidence.
-func (r *Result) recheck(f *Finding) ([]model.Violation, error) {
+func recheck(r *Result, f *Finding) ([]model.Violation, error) {
 	if f.Invariant == "" {
 		return nil, errors.New("scenario assertions require a new run")
 	}
-	l, err := r.savedLog(f)
+	l, err := savedLog(r, f)
 	if err != nil {
 		return nil, err
 	}
@@ -70,7 +69,7 @@ func (r *Result) recheck(f *Finding) ([]model.Violation, error) {
 		}
 		return model.U9(l), nil
 	}
-	responses, err := f.savedResponses()
+	responses, err := savedResponses(f)
 	switch {
 	case err != nil:
 		return nil, err
@@ -111,7 +110,7 @@ func checkRule(name string, v *model.FetchObservation, l *model.Log) ([]model.Vi
 	}
 }
 
-func (f *Finding) savedResponses() ([]*model.FetchObservation, error) {
+func savedResponses(f *Finding) ([]*model.FetchObservation, error) {
 	if len(f.Answers) > 2 { // each can decompress to a thousand times its size
 		return nil, errors.New("the finding has more than two responses")
 	}
@@ -120,7 +119,7 @@ func (f *Finding) savedResponses() ([]*model.FetchObservation, error) {
 		if f.Answers[i].Body == nil {
 			return nil, errors.New("a response was not saved because it exceeded the size or count limit")
 		}
-		v, err := f.Answers[i].decode(model.Partition{Topic: f.Topic, Index: f.Partition})
+		v, err := decodeResponse(&f.Answers[i], model.Partition{Topic: f.Topic, Index: f.Partition})
 		if err != nil {
 			return nil, fmt.Errorf("decoding the saved response: %w", err)
 		}
@@ -131,12 +130,12 @@ func (f *Finding) savedResponses() ([]*model.FetchObservation, error) {
 
 // savedLog returns the saved log of the finding's partition, or nil if there is
 // none.
-func (r *Result) savedLog(f *Finding) (*model.Log, error) {
-	stored := r.findLog(model.Partition{Topic: f.Topic, Index: f.Partition})
+func savedLog(r *Result, f *Finding) (*model.Log, error) {
+	stored := findLog(r, model.Partition{Topic: f.Topic, Index: f.Partition})
 	if stored == nil || stored.Batches == nil && stored.Visible == nil {
 		return nil, nil
 	}
-	l, err := stored.decode()
+	l, err := decodeLog(stored)
 	if err != nil {
 		return nil, fmt.Errorf("decoding the saved log: %w", err)
 	}

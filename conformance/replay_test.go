@@ -1,6 +1,8 @@
 package conformance
 
 import (
+	"bytes"
+	"compress/gzip"
 	"encoding/json"
 	"fmt"
 	"slices"
@@ -74,7 +76,7 @@ func TestReplaySkipsFindingsWithoutEvidence(t *testing.T) {
 		"malformed response": {Invariant: "U5", Answers: []Answer{evidence}},
 		"invalid gzip":       {Invariant: "U5", Answers: []Answer{{Body: []byte("nonsense")}}},
 		"no log":             {Invariant: "U9"},
-		"unknown invariant":  {Invariant: "U99", Answers: []Answer{encodeResponse(&model.FetchObservation{})}},
+		"unknown invariant":  {Invariant: "U99", Answers: []Answer{{Body: compress(nil)}}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			f.Subject = OfCluster
@@ -132,4 +134,12 @@ func TestReplaySkipsOversizedEvidence(t *testing.T) {
 		require.Equal(t, Skip, replayed[0].Outcome)
 		require.Contains(t, replayed[0].Reason, reason)
 	}
+}
+
+func compress(raw []byte) []byte {
+	var b bytes.Buffer
+	w := gzip.NewWriter(&b)
+	_, _ = w.Write(raw) // writes to a bytes.Buffer cannot fail
+	_ = w.Close()
+	return b.Bytes()
 }

@@ -26,10 +26,10 @@ func Run(ctx context.Context, config Config) (*Report, error) {
 	report.Results = make([]Result, len(scenarios))
 	ctx, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
-	report.Left = r.Run(ctx, cases, func(i int, result *harness.Result) {
+	report.Left = r.Run(ctx, cases, func(i int, result *Result) {
 		event := Event{Scenario: scenarios[i]}
 		if result != nil {
-			report.Results[i] = newResult(*result)
+			report.Results[i] = *result
 			event.Result = &report.Results[i]
 			if terms := config.StopOnFailure; terms != nil && len((&Report{Results: report.Results[i : i+1]}).Judge(*terms).Failed) > 0 {
 				stop(harness.ErrFailFast)
@@ -47,27 +47,12 @@ func connect(ctx context.Context, config Config) (*harness.Runner, error) {
 	if err := config.validate(); err != nil {
 		return nil, err
 	}
-	r, err := harness.NewRunner(ctx, config.harnessOptions())
-	if broker, ok := errors.AsType[*cluster.BrokerError](err); ok {
-		return nil, (*BrokerError)(broker)
-	}
-	return r, err
+	return harness.NewRunner(ctx, config.harnessOptions())
 }
 
-// BrokerError reports a failed request to a broker that is listed in the
-// cluster's metadata.
-type BrokerError struct {
-	ID      int32
-	Address string // advertised host:port
-	Err     error
-}
-
-func (e *BrokerError) Error() string {
-	return (*cluster.BrokerError)(e).Error()
-}
-
-// Unwrap returns the underlying error.
-func (e *BrokerError) Unwrap() error { return e.Err }
+// BrokerError reports a failed request to a broker that is listed in the cluster's metadata.
+// It has the broker's ID and advertised Address (host:port), and wraps Err.
+type BrokerError = cluster.BrokerError
 
 // IsUnreachable reports whether an error from [Run] is a connection failure,
 // disconnect or request timeout.

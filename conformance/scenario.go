@@ -25,6 +25,14 @@ type Scenario struct {
 	impl harness.Case
 }
 
+func newScenario(c *harness.Case) *Scenario {
+	return &Scenario{
+		ID: c.ID, Name: c.Name, Class: c.Class, Profile: c.Profile,
+		Requirement: c.Requirement, Consequence: c.Consequence, Witness: c.Precondition, Log: c.Log, Known: c.KnownBugs,
+		Typical: c.Typical, Limit: c.TimeLimit(), impl: *c,
+	}
+}
+
 // Family returns the letter of the scenario's family.
 func (s *Scenario) Family() string { return s.ID[:1] }
 

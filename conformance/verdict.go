@@ -51,9 +51,9 @@ func (r *Report) Judge(terms Terms) Verdict {
 			v.Passed = append(v.Passed, result.ID)
 		case known:
 			v.Expected = append(v.Expected, result.ID)
-		case result.failed(cmp.Or(terms.Subject, OfCluster), terms.Strict):
+		case failed(result, cmp.Or(terms.Subject, OfCluster), terms.Strict):
 			v.Failed = append(v.Failed, result.ID)
-		case result.undecided(terms.Require):
+		case undecided(result, terms.Require):
 			v.Undecided = append(v.Undecided, result.ID)
 		}
 	}
@@ -70,7 +70,7 @@ func (r *Report) noConclusiveResult() bool {
 }
 
 // failed reports whether the subject failed the scenario.
-func (r *Result) failed(subject Subject, strict bool) bool {
+func failed(r *Result, subject Subject, strict bool) bool {
 	if r.Of(subject, Fail) {
 		return true
 	}
@@ -80,7 +80,7 @@ func (r *Result) failed(subject Subject, strict bool) bool {
 // undecided reports whether a required scenario was skipped or inconclusive. A
 // scenario is required if it matches require, or if its class is required and it
 // was not skipped as inapplicable.
-func (r *Result) undecided(require []string) bool {
+func undecided(r *Result, require []string) bool {
 	if r.Decided() {
 		return false
 	}

@@ -5,10 +5,11 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// Right is an ACL operation, such as Read, on a Kafka resource type.
+// Right is an ACL operation, such as Read, on a resource type: topic, group,
+// transactional-id or cluster.
 type Right struct {
-	Resource  string
-	Operation string
+	Resource  string `json:"resource"`
+	Operation string `json:"operation"`
 }
 
 // ACL resource types.

@@ -37,11 +37,15 @@ func (t *T) SafetyClass() Class {
 // a lost acknowledged record, or a delivered record that must stay hidden.
 func (t *T) ExpectSafe(class Class, ok bool, p model.Partition, offset int64, expected, observed string) bool {
 	if !ok {
-		f := t.finding(p, offset, expected, observed)
-		f.SafetyViolation = true
-		t.ReportFinding(class, f)
+		t.ReportUnsafe(class, t.finding(p, offset, expected, observed))
 	}
 	return ok
+}
+
+// ReportUnsafe is like ReportFinding for a safety violation.
+func (t *T) ReportUnsafe(class Class, f Finding) {
+	f.safetyViolation = true
+	t.ReportFinding(class, f)
 }
 
 // ExpectOffset is like ExpectAs for an offset that the broker only reports, such as the result of
@@ -85,7 +89,7 @@ func (t *T) ReportFinding(class Class, f Finding) {
 	late := t.isLate()
 	f.fromAssertion = true
 	f.late = class == Live || late && f.explainedByDelay
-	f.afterTimeout = late && !f.late && !f.SafetyViolation
+	f.afterTimeout = late && !f.late && !f.safetyViolation
 	f.Harm = cmp.Or(f.Harm, t.harmOf(class, f))
 	switch class {
 	case Must, Live:
@@ -226,12 +230,12 @@ func (t *T) WantOffsetsAs(class Class, p model.Partition, what string, got, want
 	switch {
 	case len(extra) > 0:
 		f.Offset = extra[0]
-		f.SafetyViolation = true
+		f.safetyViolation = true
 	case len(lost) > 0:
 		f.Offset = lost[0]
 		f.explainedByDelay = len(got) < len(want) && slices.Equal(got, want[:len(got)]) // the LSO may be lagging
 	default: // out of order
-		f.SafetyViolation = true
+		f.safetyViolation = true
 	}
 	if f.explainedByDelay && t.isLate() {
 		f.Harm = HarmStall

@@ -11,7 +11,7 @@ import (
 
 func TestProfileIncludes(t *testing.T) {
 	for _, p := range []Profile{Destructive, Soak} {
-		for _, other := range profiles {
+		for _, other := range Profiles {
 			require.Equal(t, p == other, p.Includes(other), "%s includes %s", p, other)
 		}
 	}

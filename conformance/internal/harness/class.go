@@ -60,15 +60,15 @@ const (
 	Leaderless  Profile = "leaderless"
 )
 
-// profiles lists all profiles, smallest first.
-var profiles = []Profile{Smoke, Standard, Extended, Destructive, Soak, Share, Replicas, Leaderless}
+// Profiles lists all profiles, smallest first.
+var Profiles = []Profile{Smoke, Standard, Extended, Destructive, Soak, Share, Replicas, Leaderless}
 
 // Includes reports whether p runs the scenarios of the given profile.
 func (p Profile) Includes(other Profile) bool {
 	if p == Destructive || p == Soak || p == Share || p == Replicas || p == Leaderless {
 		return other == p
 	}
-	return slices.Index(profiles, other) <= slices.Index(profiles, p)
+	return slices.Index(Profiles, other) <= slices.Index(Profiles, p)
 }
 
 // TxnVersion is the transaction protocol version that a scenario's producers

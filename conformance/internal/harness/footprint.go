@@ -11,14 +11,14 @@ import (
 )
 
 // Footprint describes the resources that a scenario creates and the APIs that it
-// uses.
+// calls.
 type Footprint struct {
-	Topics           int
-	Partitions       int
-	TransactionalIDs int
-	Groups           int
-	Bytes            int64 // total size of produced batches
-	Requests         []string
+	Topics           int      `json:"topics"`
+	Partitions       int      `json:"partitions"`
+	TransactionalIDs int      `json:"transactional_ids"`
+	Groups           int      `json:"groups"`
+	Bytes            int64    `json:"bytes"` // total size of the produced record batches
+	Requests         []string `json:"requests,omitempty"`
 }
 
 // Add merges o into f.

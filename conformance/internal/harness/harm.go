@@ -15,9 +15,9 @@ const (
 // harmOf returns the harm of a failed assertion.
 func (t *T) harmOf(class Class, f Finding) Harm {
 	switch {
-	case f.late && !f.SafetyViolation:
+	case f.late && !f.safetyViolation:
 		return HarmStall
-	case class == Must || f.SafetyViolation:
+	case class == Must || f.safetyViolation:
 		return cmp.Or(t.Case.Harm, HarmRecords)
 	}
 	return HarmOther

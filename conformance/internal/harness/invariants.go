@@ -225,9 +225,11 @@ func (t *T) reportViolation(p model.Partition, b model.Violation, ends *model.En
 		Invariant: b.Invariant, Requirement: b.Requirement, Consequence: b.Consequence, Outcome: outcome,
 		Harm:     harmOfInvariant(b.Invariant, outcome),
 		Expected: b.Expected, Observed: b.Observed, Topic: p.Topic, Partition: p.Index, Offset: b.Offset,
-		Ends: ends, Fetches: fetches,
+		fetches: fetches,
 	}
-	if ends == nil && len(fetches) > 0 {
+	if ends != nil {
+		f.Ends = &ListedEnds{Uncommitted: ends.LatestUncommitted, Committed: ends.LatestCommitted}
+	} else if len(fetches) > 0 {
 		f.Exchanges = t.traceEvidence(p, fetches)
 	}
 	t.report(f)

@@ -77,7 +77,7 @@ func TestDiscardedFetchesAreStillChecked(t *testing.T) {
 		found = append(found, f.Invariant)
 	}
 	require.Equal(t, []string{"U7"}, found, "%+v", tr.result.Findings)
-	require.NotNil(t, tr.result.Findings[0].Fetches[0].Body)
+	require.NotNil(t, tr.result.Findings[0].fetches[0].Body)
 
 	tr = newOfflineT()
 	tr.compacted = true

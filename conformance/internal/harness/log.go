@@ -78,7 +78,7 @@ func (t *T) StopCorrupt(p model.Partition, a FetchResult) {
 		Outcome: Fail, Harm: HarmStall, Invariant: "U7", Topic: p.Topic, Partition: p.Index, Offset: a.ParseErr.Offset,
 		Requirement: "a Fetch response contains valid v2 record batches",
 		Consequence: "clients may be unable to read the partition",
-		Expected:    "batches", Observed: a.ParseErr.Error(), Fetches: []*model.FetchObservation{a.FetchObservation},
+		Expected:    "batches", Observed: a.ParseErr.Error(), fetches: []*model.FetchObservation{a.FetchObservation},
 	})
 	t.Inconclusivef("reading %s: %v", p, a.ParseErr)
 }

@@ -11,64 +11,69 @@ import (
 	"example.com/readcommitted/conformance/internal/wire"
 )
 
-// Finding is a violated requirement and its evidence.
+// Finding describes a violated requirement and the evidence for it.
 type Finding struct {
-	Subject     Subject
-	Outcome     Outcome // FAIL or WARN; INCONCLUSIVE if unconfirmed or a precondition was not met
-	Harm        Harm
-	Invariant   string // U1 to U13, "" for the scenario's own assertion
-	Level       string // TV1 or TV2
-	Requirement string // one sentence
-	Consequence string // one sentence
-	Expected    string
-	Observed    string
-	Topic       string
-	Partition   int32
-	Offset      int64    // offending offset, or -1
-	Log         string   // formatted log excerpt
-	Exchanges   []string // preceding requests and responses, oldest first
-	Bytes       []byte   // raw bytes of a malformed response
-	Repeated    int      // number of similar findings omitted
+	Subject     Subject  `json:"subject"`
+	Outcome     Outcome  `json:"outcome"`             // FAIL or WARN; INCONCLUSIVE if the precondition was not met
+	Harm        Harm     `json:"harm,omitempty"`      // "" if a saved report lacks it
+	Invariant   string   `json:"invariant,omitempty"` // U1 to U13, or "" for a scenario assertion
+	Level       string   `json:"level,omitempty"`     // TV1 or TV2
+	Requirement string   `json:"requirement"`         // one sentence
+	Consequence string   `json:"consequence"`         // one sentence
+	Expected    string   `json:"expected"`
+	Observed    string   `json:"observed"`
+	Topic       string   `json:"topic,omitempty"`
+	Partition   int32    `json:"partition"`           // valid only if Topic is set
+	Offset      int64    `json:"offset"`              // offset of the violation, or -1
+	Log         string   `json:"log,omitempty"`       // text diagram of the partition's log
+	Exchanges   []string `json:"exchanges,omitempty"` // preceding responses, decoded, oldest first
+	Bytes       []byte   `json:"bytes,omitempty"`     // raw bytes of a malformed response
+	Repeated    int      `json:"repeated,omitempty"`  // number of additional similar findings
 
-	// Fetches holds the response that violated an invariant, preceded by any
-	// earlier response that it contradicts. Ends is set if ListOffsets was
-	// compared with Fetch.
-	Fetches []*model.FetchObservation
-	Ends    *model.EndOffsets
+	// Answers holds the Fetch response that violated the invariant, preceded by
+	// the earlier response that it contradicts, if any. Ends is set if the
+	// response was compared with ListOffsets.
+	Answers []Answer    `json:"answers,omitempty"`
+	Ends    *ListedEnds `json:"listed_ends,omitempty"`
+
+	fetches []*model.FetchObservation // become Answers when the attempt ends
 
 	fromAssertion    bool // from a scenario assertion, not an invariant
 	late             bool // may be only a timeout
 	afterTimeout     bool // an earlier timeout may explain the finding
-	SafetyViolation  bool // no delay can explain the finding
+	safetyViolation  bool // no delay can explain the finding
 	explainedByDelay bool // a delay would produce exactly this finding
 }
 
-// Result is the result of one scenario.
+// Result holds the outcome and findings of one scenario.
 type Result struct {
-	ID        string
-	Name      string
-	Class     Class
-	Outcome   Outcome
-	Reason    string // set for SKIP, INCONCLUSIVE, and WARN without a finding
-	Detail    string // human-readable explanation of a SKIP
-	Cause     string // why the result is INCONCLUSIVE: one of the Cause constants
-	Duration  time.Duration
-	Levels    []string // transaction versions tested
-	Facts     []string // legal behaviour worth reporting
-	Flaky     bool     // the cluster timed out, but not with doubled timeouts
-	TimedOut  bool     // longer timeouts may give a better outcome
-	Findings  []Finding
-	Throttled time.Duration // total throttle time
-	Seed      uint64
+	ID        string        `json:"id"`
+	Name      string        `json:"name"`
+	Class     Class         `json:"class"`
+	Outcome   Outcome       `json:"outcome"`
+	Reason    string        `json:"reason,omitempty"` // set for SKIP, INCONCLUSIVE, and WARN without a finding
+	Detail    string        `json:"detail,omitempty"` // human-readable explanation of a SKIP
+	Cause     string        `json:"cause,omitempty"`  // why the result is INCONCLUSIVE: one of the Cause constants
+	Duration  time.Duration `json:"duration_ns"`
+	Levels    []string      `json:"levels,omitempty"`       // transaction versions tested
+	Facts     []string      `json:"observations,omitempty"` // observations of permitted behaviour
+	Flaky     bool          `json:"flaky,omitempty"`        // timed out, then passed with doubled timeouts
+	Findings  []Finding     `json:"findings,omitempty"`
+	Throttled time.Duration `json:"throttled_ns,omitempty"` // throttle time imposed by the brokers
+	Seed      uint64        `json:"seed"`
 
-	// Made is the scenario's resource usage on the cluster.
-	Made *Footprint
+	// TimedOut reports that the scenario did not pass and ran out of time, so that a higher
+	// conformance.Config.Slow may help. A saved report may lack it.
+	TimedOut bool `json:"timed_out,omitempty"`
 
-	// Logs holds the logs of partitions with findings, up to maxLogs per attempt.
-	Logs []*model.Log
+	// Made describes the resources that the scenario created.
+	Made *Footprint `json:"made,omitempty"`
 
-	// Judged is the number of times each invariant was checked.
-	Judged map[string]int
+	// Logs holds the saved logs of partitions that have findings.
+	Logs []PartitionLog `json:"logs,omitempty"`
+
+	// Judged maps each invariant to the number of responses checked against it.
+	Judged map[string]int `json:"judged,omitempty"`
 }
 
 // Why returns Reason followed by Detail, if any.
@@ -77,6 +82,34 @@ func (r *Result) Why() string {
 		return r.Reason
 	}
 	return r.Reason + ": " + r.Detail
+}
+
+// Decided reports whether the outcome is conclusive, that is, neither [Skip] nor
+// [Inconclusive].
+func (r *Result) Decided() bool { return r.Outcome != Skip && r.Outcome != Inconclusive }
+
+// Unanswered reports whether the result is inconclusive because the cluster was
+// unavailable or too slow.
+func (r *Result) Unanswered() bool {
+	if r.Outcome != Inconclusive {
+		return false
+	}
+	if r.Cause == "" {
+		return slices.ContainsFunc(legacyUnavailablePhrases, func(phrase string) bool { return strings.Contains(r.Reason, phrase) })
+	}
+	return r.Cause == CauseUnavailable || r.Cause == CauseTimeLimit
+}
+
+// legacyUnavailablePhrases identify an unavailable cluster in the reasons of saved
+// reports that have no cause field. They are part of that format: do not reword them.
+var legacyUnavailablePhrases = []string{
+	"out of time", "no answer", "has no leader", "has no coordinator", "was not created in time", "connection cut", "unreachable",
+	"UNKNOWN_TOPIC_OR_PARTITION", "LEADER_NOT_AVAILABLE", "NOT_LEADER_FOR_PARTITION",
+	"COORDINATOR_LOAD_IN_PROGRESS", "COORDINATOR_NOT_AVAILABLE", "NOT_COORDINATOR",
+	"NOT_ENOUGH_REPLICAS", "NOT_ENOUGH_REPLICAS_AFTER_APPEND", "REQUEST_TIMED_OUT",
+	"CONCURRENT_TRANSACTIONS", "FENCED_LEADER_EPOCH", "UNKNOWN_LEADER_EPOCH",
+	"THROTTLING_QUOTA_EXCEEDED", "UNKNOWN_TOPIC_ID", "INCONSISTENT_TOPIC_ID",
+	"OFFSET_NOT_AVAILABLE", "REPLICA_NOT_AVAILABLE", "KAFKA_STORAGE_ERROR",
 }
 
 // maxSimilarFindings limits the similar findings kept per scenario.
@@ -238,16 +271,16 @@ func OutcomeOf(s model.Severity) (outcome Outcome, bad bool) {
 	return Pass, false
 }
 
-// Causes of an inconclusive result, as stored in [Result.Cause].
+// Causes of an inconclusive result, as stored in [Result.Cause]. Package conformance explains each.
 const (
-	CauseUnavailable  = "unavailable"  // no response, leader or coordinator, or a retriable error that persisted
-	CauseTimeLimit    = "time-limit"   // the scenario exceeded its time limit
-	CauseInterrupted  = "interrupted"  // the run's context ended
-	CausePrecondition = "precondition" // the situation under test did not occur
-	CauseUnconfirmed  = "unconfirmed"  // a second attempt neither confirmed nor cleared a failure
-	CauseClient       = "client"       // a consumer under test could not be checked
-	CauseChecker      = "checker"      // the checker panicked
-	CauseStepFailed   = "step-failed"  // any other failure of a step, such as a non-retriable error
+	CauseUnavailable  = "unavailable"
+	CauseTimeLimit    = "time-limit"
+	CauseInterrupted  = "interrupted"
+	CausePrecondition = "precondition"
+	CauseUnconfirmed  = "unconfirmed"
+	CauseClient       = "client"
+	CauseChecker      = "checker"
+	CauseStepFailed   = "step-failed"
 )
 
 // CauseOfError classifies a request that got no usable response.
@@ -271,11 +304,13 @@ const maxLogs = 4
 
 // keepLogs adds the logs of the findings' partitions to the result.
 func (r *Result) keepLogs(logs map[model.Partition]*model.Log) {
+	var kept []*model.Log
 	for i := range r.Findings {
 		f := &r.Findings[i]
 		l := logs[model.Partition{Topic: f.Topic, Index: f.Partition}]
-		if l != nil && len(r.Logs) < maxLogs && !slices.Contains(r.Logs, l) {
-			r.Logs = append(r.Logs, l)
+		if l != nil && len(kept) < maxLogs && !slices.Contains(kept, l) {
+			kept = append(kept, l)
+			r.Logs = append(r.Logs, encodeLog(l))
 		}
 	}
 }

@@ -352,6 +352,7 @@ func (r *Runner) runBody(ctx context.Context, s *Case, version TxnVersion, attem
 	})
 	defer t.Client.Close()
 	t.execute()
+	t.result.encodeResponses()
 	footprint := steps.footprint()
 	t.result.Made = &footprint
 	return t

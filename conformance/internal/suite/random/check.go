@@ -153,17 +153,17 @@ func (x *randomRun) reportConsumerAnomalies(i int, found []history.Anomaly, summ
 
 // report records an anomaly as a finding.
 func (x *randomRun) report(subject harness.Subject, a history.Anomaly, summary string) {
-	class, stuck := harness.Must, a.Kind == history.Stuck
-	if stuck {
-		class = harness.Live
-	}
 	p := x.ps[a.Partition]
-	x.t.ReportFinding(class, harness.Finding{
+	f := harness.Finding{
 		Subject: subject, Requirement: x.t.Case.Requirement, Consequence: x.t.Case.PossibleConsequence(),
 		Topic: p.Topic, Partition: p.Index, Offset: a.Offset, Expected: a.Expected,
 		Observed: fmt.Sprintf("%s: %s; %s", a.Kind, a.Observed, summary), Exchanges: x.evidence[a.Partition],
-		SafetyViolation: !stuck,
-	})
+	}
+	if a.Kind == history.Stuck {
+		x.t.ReportFinding(harness.Live, f)
+	} else {
+		x.t.ReportUnsafe(harness.Must, f)
+	}
 }
 
 // The time limit for shrinking a plan, and the attempts per candidate.
