@@ -99,7 +99,7 @@ func TestOmittedEndOffsetsBelowTheEndFailInEveryScenarioAndReport(t *testing.T) 
 	}), "L-01", "L-02", "L-03")
 	for _, r := range report.Results {
 		require.Equal(t, Fail, r.Outcome, "%s\n%s", r.ID, formatFindings(r))
-		for i := range r.Findings { // as older releases wrote them
+		for i := range r.Findings { // a saved report may lack both fields
 			r.Findings[i].Harm = ""
 			for k := range r.Findings[i].Answers {
 				r.Findings[i].Answers[k].EarlierHighWatermark = 0

@@ -78,7 +78,7 @@ func recheck(r *Result, f *Finding) ([]model.Violation, error) {
 	}
 	last := responses[len(responses)-1]
 	switch {
-	case f.Ends != nil && last.OmitsEndOffsets(): // older releases took -1 for an end offset
+	case f.Ends != nil && last.OmitsEndOffsets(): // -1 is no end offset, though a saved finding may take it for one
 		return nil, nil
 	case f.Ends != nil:
 		return model.U12(model.EndOffsets{LatestUncommitted: f.Ends.Uncommitted, LatestCommitted: f.Ends.Committed, HighWatermark: last.HighWatermark, LastStableOffset: last.LastStableOffset}), nil
@@ -88,7 +88,7 @@ func recheck(r *Result, f *Finding) ([]model.Violation, error) {
 		violations, _ := h.Check(last)
 		return violations, nil
 	case f.Invariant == "U1" && f.Harm == "" && last.OmitsEndOffsets() && !last.IsKnownBelowLogEnd() && (l == nil || last.FetchOffset < l.End):
-		// An older release saved no earlier high watermark, and the log may have grown after the response.
+		// A report without harm has no earlier high watermark either, and the log may have grown after the response.
 		return nil, errors.New("the report does not show whether the response was at the log's end")
 	}
 	return checkRule(f.Invariant, last, l)

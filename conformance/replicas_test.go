@@ -11,7 +11,7 @@ import (
 	"example.com/readcommitted/internal/testkit/kafkatest"
 )
 
-// Apache Kafka fails most of them, so in an older profile or family they would fail working
+// Apache Kafka fails most of them, so in another profile or family they would fail working
 // command lines, and make saved reports incomplete.
 func TestReplicaAndLeaderlessScenariosHaveTheirOwnProfiles(t *testing.T) {
 	for _, profile := range Profiles {

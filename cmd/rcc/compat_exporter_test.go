@@ -42,7 +42,7 @@ func exportedSeries(t *testing.T, exporter string) (series []string) {
 
 // Dashboards and alerts depend on the series that the exporter of commit fed9951
 // served for this cluster. Do not regenerate the files.
-func TestReleasedExporterMetricsAreStable(t *testing.T) {
+func TestExporterMetricsAreStable(t *testing.T) {
 	t.Parallel()
 	c := kafkatest.Fake(t, kafkatest.Config{})
 	topic := c.Topic(t, kafkatest.TopicConfig{})
@@ -54,8 +54,8 @@ func TestReleasedExporterMetricsAreStable(t *testing.T) {
 		"testdata/compat/exporter-metrics-by-topic.txt": "--no-partition-labels",
 	} {
 		current := exportedSeries(t, startExporter(t, "-b", c.Addrs()[0], flag))
-		released, err := os.ReadFile(file)
+		want, err := os.ReadFile(file)
 		require.NoError(t, err)
-		require.Subset(t, current, strings.Split(strings.TrimSpace(string(released)), "\n"), file)
+		require.Subset(t, current, strings.Split(strings.TrimSpace(string(want)), "\n"), file)
 	}
 }

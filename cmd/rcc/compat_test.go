@@ -29,31 +29,31 @@ import (
 	"example.com/readcommitted/internal/testkit/kafkatest"
 )
 
-// Scripts depend on the flags, keys and verdicts in testdata/compat. A changed or
-// removed line of its golden files needs an upgrade step in the changelog, except
-// for a flag type that is widened and still accepts its old values. Stored reports
-// have the keys of keys/run.txt and keys/audit.txt, so those must keep loading.
+// The golden files in testdata/compat hold the flags, keys and verdicts that scripts use.
+// To change or remove a line, name it with its upgrade step in the changelog, unless a
+// flag's type is only widened. Stored reports must always open, and they have the keys
+// of keys/run.txt and keys/audit.txt.
 
 // rcc at commit 28bb00e wrote this report with this known-failing file, against a
 // kfake cluster that ignored the DescribeProducers request of D-01. Do not
 // regenerate them.
 const (
-	releasedReport       = "testdata/compat/report.json"
-	releasedKnownFailing = "testdata/compat/known-failing.txt"
+	storedReport       = "testdata/compat/report.json"
+	storedKnownFailing = "testdata/compat/known-failing.txt"
 )
 
 // rcc at commit b127afe wrote these reports against kfake, the audit with an aborted
 // transaction missing from the Fetch responses. Do not regenerate them.
 const (
-	secondReleaseReport = "testdata/compat/report-b127afe.json"
-	releasedAudit       = "testdata/compat/audit.json"
+	kfakeReport = "testdata/compat/report-b127afe.json"
+	kfakeAudit  = "testdata/compat/audit.json"
 )
 
 // rcc at commit fed9951 wrote these reports against Kafka 4.4.0, the audit with a
 // missing topic. Do not regenerate them.
 const (
-	thirdReleaseReport = "testdata/compat/report-fed9951.json"
-	thirdReleaseAudit  = "testdata/compat/audit-fed9951.json"
+	kafkaReport = "testdata/compat/report-fed9951.json"
+	kafkaAudit  = "testdata/compat/audit-fed9951.json"
 )
 
 // requireExit runs rcc, requires the exit code, and returns stdout.
@@ -153,9 +153,9 @@ func TestOutputKeysAreStable(t *testing.T) {
 		"list":      {"check list -J" + brokers, 0},
 		"about":     {"check about A L U3 -J", 0},
 		"cleanup":   {"check cleanup -J" + brokers, 0},
-		"replay":    {"check replay -J " + releasedReport, 3},
-		"matrix":    {"check matrix -J " + releasedReport, 0},
-		"statement": {"check statement --name n --version v --organization o --url u --contact c " + releasedReport, 3},
+		"replay":    {"check replay -J " + storedReport, 3},
+		"matrix":    {"check matrix -J " + storedReport, 0},
+		"statement": {"check statement --name n --version v --organization o --url u --contact c " + storedReport, 3},
 
 		"explain":  {"explain orders/0@0 -J" + brokers, 0},
 		"count":    {"count orders -J" + brokers, 0},
@@ -195,8 +195,8 @@ func TestOutputKeysAreStable(t *testing.T) {
 	}
 }
 
-func TestReleasedReportLoadsWithoutLoss(t *testing.T) {
-	for _, file := range []string{releasedReport, secondReleaseReport, thirdReleaseReport} {
+func TestStoredReportLoadsWithoutLoss(t *testing.T) {
+	for _, file := range []string{storedReport, kfakeReport, kafkaReport} {
 		want, err := os.ReadFile(file)
 		require.NoError(t, err)
 		report, err := checkreport.Read(file)
@@ -208,8 +208,8 @@ func TestReleasedReportLoadsWithoutLoss(t *testing.T) {
 	}
 }
 
-func TestReleasedAuditLoadsWithoutLoss(t *testing.T) {
-	for _, file := range []string{releasedAudit, thirdReleaseAudit} {
+func TestStoredAuditLoadsWithoutLoss(t *testing.T) {
+	for _, file := range []string{kfakeAudit, kafkaAudit} {
 		want, err := os.ReadFile(file)
 		require.NoError(t, err)
 		var report checkreport.Audit
@@ -225,10 +225,10 @@ func TestReleasedAuditLoadsWithoutLoss(t *testing.T) {
 	}
 }
 
-func TestReleasedReportKeepsItsVerdicts(t *testing.T) {
-	report, err := checkreport.Read(releasedReport)
+func TestStoredReportKeepsItsVerdicts(t *testing.T) {
+	report, err := checkreport.Read(storedReport)
 	require.NoError(t, err)
-	known, mayPass, err := checkreport.ReadKnownFailing(releasedKnownFailing)
+	known, mayPass, err := checkreport.ReadKnownFailing(storedKnownFailing)
 	require.NoError(t, err)
 	require.Equal(t, report.KnownReason, known)
 	require.Equal(t, report.MayPass, mayPass)
@@ -255,11 +255,11 @@ func TestReleasedReportKeepsItsVerdicts(t *testing.T) {
 	var replay struct {
 		Findings []struct{ ID, Invariant, Was, Verdict, Outcome, Place string }
 	}
-	require.NoError(t, json.Unmarshal(requireExit(t, 3, "check", "replay", "-J", releasedReport), &replay))
+	require.NoError(t, json.Unmarshal(requireExit(t, 3, "check", "replay", "-J", storedReport), &replay))
 	for _, finding := range replay.Findings {
 		fmt.Fprintf(&b, "replay: %+v\n", finding)
 	}
-	fmt.Fprintf(&b, "matrix: %s", requireExit(t, 0, "check", "matrix", "-J", releasedReport))
+	fmt.Fprintf(&b, "matrix: %s", requireExit(t, 0, "check", "matrix", "-J", storedReport))
 
 	var stated struct {
 		Conformant      bool
@@ -269,7 +269,7 @@ func TestReleasedReportKeepsItsVerdicts(t *testing.T) {
 		NotDecided      []string `yaml:"not_decided"`
 		KnownFailing    []string `yaml:"known_failing"`
 	}
-	require.NoError(t, yaml.Unmarshal(requireExit(t, 3, "check", "statement", "--name", "n", "--version", "v", releasedReport), &stated))
+	require.NoError(t, yaml.Unmarshal(requireExit(t, 3, "check", "statement", "--name", "n", "--version", "v", storedReport), &stated))
 	fmt.Fprintf(&b, "statement: conformant=%t date=%s core=%v extended=%v failed=%d skipped=%d not_decided=%d known_failing=%q\n",
 		stated.Conformant, stated.Date, stated.Core, stated.Extended, len(stated.Failed), len(stated.Skipped), len(stated.NotDecided), stated.KnownFailing)
 	clitest.Golden(t, "compat/verdicts.txt", b.String())

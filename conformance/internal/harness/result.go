@@ -95,14 +95,14 @@ func (r *Result) Unanswered() bool {
 		return false
 	}
 	if r.Cause == "" {
-		return slices.ContainsFunc(legacyUnavailablePhrases, func(phrase string) bool { return strings.Contains(r.Reason, phrase) })
+		return slices.ContainsFunc(unavailablePhrases, func(phrase string) bool { return strings.Contains(r.Reason, phrase) })
 	}
 	return r.Cause == CauseUnavailable || r.Cause == CauseTimeLimit
 }
 
-// legacyUnavailablePhrases identify an unavailable cluster in the reasons of saved
+// unavailablePhrases identify an unavailable cluster in the reasons of saved
 // reports that have no cause field. They are part of that format: do not reword them.
-var legacyUnavailablePhrases = []string{
+var unavailablePhrases = []string{
 	"out of time", "no answer", "has no leader", "has no coordinator", "was not created in time", "connection cut", "unreachable",
 	"UNKNOWN_TOPIC_OR_PARTITION", "LEADER_NOT_AVAILABLE", "NOT_LEADER_FOR_PARTITION",
 	"COORDINATOR_LOAD_IN_PROGRESS", "COORDINATOR_NOT_AVAILABLE", "NOT_COORDINATOR",

@@ -90,9 +90,9 @@ func TestNonDefaultSettingsAreReported(t *testing.T) {
 func TestSuiteIncludesOptionalProfilesIfTheReportDoes(t *testing.T) {
 	report := passedReport(conformance.Conditions{Slow: 1}, 0)
 	report.Results = append(report.Results, conformance.Result{ID: "G-02", Outcome: conformance.Pass})
-	require.Equal(t, 129, NewStatement(report, &Implementation{}).Scenarios.InSuite, "as in released statements")
+	require.Equal(t, 129, NewStatement(report, &Implementation{}).Scenarios.InSuite, "a saved report must keep its statement")
 	report.Results = append(report.Results, conformance.Result{ID: "N-01", Outcome: conformance.Pass})
-	require.Equal(t, 139, NewStatement(report, &Implementation{}).Scenarios.InSuite, "as in released statements")
+	require.Equal(t, 139, NewStatement(report, &Implementation{}).Scenarios.InSuite, "a saved report must keep its statement")
 	report.Results = append(report.Results, conformance.Result{ID: "E-01", Outcome: conformance.Pass})
 	require.Equal(t, len(conformance.Scenarios()), NewStatement(report, &Implementation{}).Scenarios.InSuite)
 }
