@@ -99,7 +99,7 @@ func TestOmittedEndOffsetsBelowTheEndFailInEveryScenarioAndReport(t *testing.T) 
 	}), "L-01", "L-02", "L-03")
 	for _, r := range report.Results {
 		require.Equal(t, Fail, r.Outcome, "%s\n%s", r.ID, formatFindings(r))
-		for i := range r.Findings { // as older releases wrote them
+		for i := range r.Findings { // a saved report may lack both fields
 			r.Findings[i].Harm = ""
 			for k := range r.Findings[i].Answers {
 				r.Findings[i].Answers[k].EarlierHighWatermark = 0
@@ -128,7 +128,7 @@ func TestEndOffsetsThatNoFetchHasEndTheScenarioAtOnce(t *testing.T) {
 		t.Precondition(took() < time.Second, "it waited")
 		end.Propagate()
 	}))
-	require.Contains(t, strings.Join(r.Notes, "\n"), "no end offsets at offset 1, nor at the last batch")
+	require.Contains(t, strings.Join(r.Facts, "\n"), "no end offsets at offset 1, nor at the last batch")
 	for _, f := range r.Findings { // the Fetch of that batch is below the log's end
 		require.Equal(t, "U1", f.Invariant, harnesstest.FormatFindings(r))
 	}

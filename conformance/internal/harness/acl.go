@@ -5,10 +5,11 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// ACL is an operation, such as Read, on a Kafka resource type.
-type ACL struct {
-	Resource  string
-	Operation string
+// Right is an ACL operation, such as Read, on a resource type: topic, group,
+// transactional-id or cluster.
+type Right struct {
+	Resource  string `json:"resource"`
+	Operation string `json:"operation"`
 }
 
 // ACL resource types.
@@ -21,7 +22,7 @@ const (
 
 // RequiredACLs maps each API to the ACLs it requires. It omits Describe where
 // Read, Write, Delete or Alter implies it.
-var RequiredACLs = map[string][]ACL{
+var RequiredACLs = map[string][]Right{
 	"CreateTopics":                  {{ResourceTopic, "Create"}},
 	"DeleteTopics":                  {{ResourceTopic, "Delete"}},
 	"DeleteRecords":                 {{ResourceTopic, "Delete"}},

@@ -60,15 +60,15 @@ const (
 	Leaderless  Profile = "leaderless"
 )
 
-// profiles lists all profiles, smallest first.
-var profiles = []Profile{Smoke, Standard, Extended, Destructive, Soak, Share, Replicas, Leaderless}
+// Profiles lists all profiles, smallest first.
+var Profiles = []Profile{Smoke, Standard, Extended, Destructive, Soak, Share, Replicas, Leaderless}
 
 // Includes reports whether p runs the scenarios of the given profile.
 func (p Profile) Includes(other Profile) bool {
 	if p == Destructive || p == Soak || p == Share || p == Replicas || p == Leaderless {
 		return other == p
 	}
-	return slices.Index(profiles, other) <= slices.Index(profiles, p)
+	return slices.Index(Profiles, other) <= slices.Index(Profiles, p)
 }
 
 // TxnVersion is the transaction protocol version that a scenario's producers
@@ -87,11 +87,11 @@ func (l TxnVersion) String() string { return fmt.Sprintf("TV%d", int16(l)) }
 // Subject is the component that a finding is attributed to.
 type Subject string
 
-// Fixed subjects. See also [SubjectConsumer].
+// Fixed subjects. See also [OfClient].
 const (
-	SubjectCluster Subject = "cluster"
-	SubjectChecker Subject = "checker"
+	OfCluster Subject = "cluster"
+	OfChecker Subject = "checker"
 )
 
-// SubjectConsumer returns the subject for a consumer under test.
-func SubjectConsumer(name string) Subject { return Subject("client " + name) }
+// OfClient returns the subject for a consumer under test.
+func OfClient(name string) Subject { return Subject("client " + name) }

@@ -13,52 +13,55 @@ import (
 	"example.com/readcommitted/conformance/internal/model"
 )
 
-// Consumer is a consumer implementation under test. Scenarios in family C
-// compare the records it returns with the log.
-type Consumer interface {
-	// Name identifies the consumer in reports.
+// Client is a consumer under test. The scenarios of family C compare the records
+// it delivers with the partition's log.
+type Client interface {
+	// Name identifies the client in reports.
 	Name() string
 	// Open starts consuming the assigned partition.
-	Open(ctx context.Context, from Assignment) (ConsumerSession, error)
+	Open(ctx context.Context, from Assignment) (Session, error)
 }
 
-// Assignment specifies the partition to consume and how to consume it.
+// Assignment specifies the partition that a [Client] consumes and its fetch
+// settings.
 type Assignment struct {
 	Topic     string
 	Partition int32
-	Offset    int64 // start offset
-	Committed bool  // read_committed if true, otherwise read_uncommitted
+	Offset    int64 // first offset to fetch
+	Committed bool  // true for read_committed, false for read_uncommitted
 
-	// Dial opens the consumer's connections, including TLS. If nil, the consumer
-	// uses its own dialer.
+	// Dial opens the client's connections, including any TLS handshake. If it is
+	// nil, the client uses its own dialer.
 	Dial func(ctx context.Context, network, address string) (net.Conn, error)
 
-	// MaxWait is the maximum wait time of Fetch requests. Zero means the
-	// consumer's default.
+	// MaxWait is how long the broker may hold a Fetch request (fetch.max.wait.ms).
+	// Zero selects the client's default.
 	MaxWait time.Duration
 }
 
-// ConsumerSession consumes one partition.
-type ConsumerSession interface {
-	// Next waits for records and returns them in order. It returns no records and
-	// no error if ctx ends first. The session must not modify returned records.
-	Next(ctx context.Context) ([]Record, error)
+// Session is an open consumer of one partition.
+type Session interface {
+	// Next blocks until records are available and returns them in offset order. If
+	// ctx is done first, it returns no records and a nil error. The session must
+	// not modify records after returning them.
+	Next(ctx context.Context) ([]Delivered, error)
 	// State returns the consumer's self-reported progress.
-	State() ConsumerState
-	// Close ends the session.
+	State() State
+	// Close stops the consumer.
 	Close()
 }
 
-// Record is a record returned by a consumer.
-type Record struct {
+// Delivered is a record returned by a consumer under test.
+type Delivered struct {
 	Offset     int64
 	Key, Value []byte
 }
 
-// ConsumerState is a consumer's self-reported progress. Unreported values are -1.
-type ConsumerState struct {
-	Position int64 // next offset to consume; advances past filtered batches too
-	End      int64 // end offset used to compute Lag
+// State is a consumer's self-reported progress. A value that the consumer does
+// not expose is -1.
+type State struct {
+	Position int64 // next offset to consume; advances past aborted and control batches
+	End      int64 // end offset from which Lag is computed
 	Lag      int64
 
 	// Anomalies lists the inconsistencies that the consumer detected in broker
@@ -66,35 +69,35 @@ type ConsumerState struct {
 	Anomalies []string
 }
 
-// Seeker is a [ConsumerSession] that can seek without being reopened. Scenarios
-// that try many start offsets use it if available.
+// Seeker is a [Session] that can seek without being reopened. Scenarios that
+// read from many start offsets use it when available.
 type Seeker interface {
-	ConsumerSession
+	Session
 
-	// SeekTo moves to the first record at or after offset. It discards buffered
-	// and in-flight records.
+	// SeekTo positions the session at the first record at or after offset. Records
+	// from earlier fetches, buffered or in flight, must be discarded.
 	SeekTo(offset int64)
 }
 
-// Replayer is a [Consumer] that can process a supplied Fetch response.
+// Replayer is a [Client] that can process a Fetch response supplied by the
+// checker.
 type Replayer interface {
-	Consumer
+	Client
 
-	// Replay returns the records that the consumer would deliver from one
-	// partition of the response to a Fetch at from.Offset. It must not modify the
-	// response.
-	Replay(from Assignment, resp *kmsg.FetchResponseTopicPartition) ([]Record, error)
+	// Replay returns the records that the client would deliver from resp, one
+	// partition of the response to a Fetch at from.Offset. It must not modify resp.
+	Replay(from Assignment, resp *kmsg.FetchResponseTopicPartition) ([]Delivered, error)
 }
 
 // Reader polls a consumer session and collects its records.
 type Reader struct {
 	t         *T
-	Consumer  Consumer
+	Consumer  Client
 	Partition model.Partition
-	Session   ConsumerSession
+	Session   Session
 
-	Records []Record
-	State   ConsumerState
+	Records []Delivered
+	State   State
 	lastErr error  // error from the last poll, if any
 	Failure string // why the reader stopped, or ""
 	stalled bool   // stopped making progress without an error
@@ -125,11 +128,11 @@ const maxReaderRecords = 100_000
 // OpenReader opens a session of c. It returns nil if Open fails, which makes the
 // scenario inconclusive. It also returns nil if c has reached the finding limit,
 // to avoid waiting repeatedly for a stalled consumer.
-func (t *T) OpenReader(c Consumer, a Assignment) *Reader {
+func (t *T) OpenReader(c Client, a Assignment) *Reader {
 	if t.reachedFindingLimit(c) {
 		return nil
 	}
-	r := &Reader{t: t, Consumer: c, Partition: model.Partition{Topic: a.Topic, Index: a.Partition}, State: ConsumerState{Position: -1, End: -1, Lag: -1}}
+	r := &Reader{t: t, Consumer: c, Partition: model.Partition{Topic: a.Topic, Index: a.Partition}, State: State{Position: -1, End: -1, Lag: -1}}
 	err := CallConsumer(func() (err error) {
 		r.Session, err = c.Open(t.ctx, a)
 		return err
@@ -141,12 +144,12 @@ func (t *T) OpenReader(c Consumer, a Assignment) *Reader {
 	return r
 }
 
-func (t *T) reachedFindingLimit(c Consumer) bool {
+func (t *T) reachedFindingLimit(c Client) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	found := 0
 	for i := range t.result.Findings {
-		if t.result.Findings[i].Subject == SubjectConsumer(c.Name()) {
+		if t.result.Findings[i].Subject == OfClient(c.Name()) {
 			found++
 		}
 	}
@@ -164,7 +167,7 @@ func (r *Reader) Poll(limit time.Duration) bool {
 	ctx, cancel := context.WithTimeout(r.t.ctx, limit)
 	defer cancel()
 	before := r.State.Position
-	var fresh []Record
+	var fresh []Delivered
 	r.lastErr = CallConsumer(func() (err error) {
 		fresh, err = r.Session.Next(ctx)
 		r.State = r.Session.State()
