@@ -230,7 +230,7 @@ func requireRecordMatches(t *testing.T, want kmsg.Record, got batchdecode.Record
 		require.Equal(t, b.BaseTimestamp()+want.TimestampDelta64, got.Timestamp)
 	}
 	require.Equal(t, len(want.Headers), got.HeaderCount())
-	for i, h := range got.AppendHeaders(nil) {
+	for i, h := range headersOf(&got) {
 		require.Equal(t, want.Headers[i].Key, string(h.Key))
 		require.Equal(t, want.Headers[i].Value, h.Value)
 	}

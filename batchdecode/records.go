@@ -33,27 +33,11 @@ type Record struct {
 	headerCount int
 }
 
-// Header is a record header. Headers are ordered, and keys may be empty or
-// repeated.
-type Header struct {
-	Key   []byte // never nil
-	Value []byte // nil if null
-}
-
 // HeaderCount returns the number of headers.
 func (r *Record) HeaderCount() int { return r.headerCount }
 
-// AppendHeaders appends the record's headers to dst, in order, and returns the
-// result. Headers alias the same bytes as Key and Value. It cannot fail: the
-// headers were validated when the record was read.
-func (r *Record) AppendHeaders(dst []Header) []Header {
-	for key, value := range r.Headers() {
-		dst = append(dst, Header{Key: key, Value: value})
-	}
-	return dst
-}
-
-// Headers iterates over the keys and values that [Record.AppendHeaders] returns.
+// Headers iterates over the keys and values of the record's headers, in order. A key is never nil, and may be
+// empty or repeated. A null value is nil. Both alias the same bytes as Key and Value.
 func (r *Record) Headers() iter.Seq2[[]byte, []byte] {
 	return func(yield func(key, value []byte) bool) {
 		at := 0
@@ -256,7 +240,7 @@ func (it *Records) decode(r *Record, c *cursor) {
 	}
 }
 
-// decodeHeaders validates the headers so that AppendHeaders cannot fail.
+// decodeHeaders validates the headers so that Record.Headers cannot fail.
 func (it *Records) decodeHeaders(r *Record, c *cursor) {
 	countAt := c.at
 	count := int(c.varint("header count"))

@@ -58,7 +58,7 @@ func TestRecordsWithEveryCodec(t *testing.T) {
 				require.Equal(t, batchtest.Key(o), r.Key)
 				require.Equal(t, batchtest.Value(o), r.Value)
 				require.Zero(t, r.HeaderCount())
-				require.Empty(t, r.AppendHeaders(nil))
+				require.Empty(t, headersOf(&r))
 			}
 		})
 	}
@@ -89,14 +89,12 @@ func TestHeadersKeepOrderDuplicatesAndNulls(t *testing.T) {
 	r.Headers = headers
 	got := records(t, next(t, batchtest.Data(0, 0).With(r).Bytes()))
 	require.Equal(t, 4, got[0].HeaderCount())
-	first := batchdecode.Header{Key: []byte("before")}
-	all := got[0].AppendHeaders([]batchdecode.Header{first})
-	require.Len(t, all, 5)
-	require.Equal(t, first, all[0])
+	all := headersOf(&got[0])
+	require.Len(t, all, 4)
 	for i, h := range headers {
-		require.Equal(t, h.Key, string(all[i+1].Key))
-		require.NotNil(t, all[i+1].Key)
-		require.Equal(t, h.Value, all[i+1].Value)
+		require.Equal(t, h.Key, string(all[i].Key))
+		require.NotNil(t, all[i].Key)
+		require.Equal(t, h.Value, all[i].Value)
 	}
 }
 
@@ -268,7 +266,7 @@ func TestNegativeKeyAndValueLengthsAreNull(t *testing.T) {
 	r := records(t, next(t, b.Bytes()))[0]
 	require.Nil(t, r.Key)
 	require.Nil(t, r.Value)
-	require.Nil(t, r.AppendHeaders(nil)[0].Value)
+	require.Nil(t, headersOf(&r)[0].Value)
 }
 
 func TestAppendDoesNotOverwriteInput(t *testing.T) {
@@ -279,7 +277,7 @@ func TestAppendDoesNotOverwriteInput(t *testing.T) {
 	b, _, err := batchdecode.Next(raw)
 	require.NoError(t, err)
 	got := records(t, b)[0]
-	h := got.AppendHeaders(nil)[0]
+	h := headersOf(&got)[0]
 	for _, s := range [][]byte{got.Key, got.Value, h.Key, h.Value, b.Bytes(), b.Payload()} {
 		_ = append(s, "overwritten"...)
 	}
@@ -301,7 +299,7 @@ func TestOverwrittenHeadersDoNotPanic(t *testing.T) {
 	for i := range raw {
 		raw[i] = 0xff
 	}
-	require.Empty(t, got.AppendHeaders(nil))
+	require.Empty(t, headersOf(&got))
 }
 
 // Truncated records under a valid header must return an error, never a short
@@ -325,7 +323,6 @@ func TestDecodingDoesNotAllocate(t *testing.T) {
 	r := batchtest.At(100)
 	r.Headers = []kmsg.Header{{Key: "h", Value: []byte("v")}}
 	raw := append(batchtest.Data(0, 99).Txn(1).Bytes(), batchtest.Data(100, 100).With(r).Bytes()...)
-	headers := make([]batchdecode.Header, 0, 1)
 	require.Zero(t, testing.AllocsPerRun(100, func() {
 		for rest := raw; len(rest) > 0; {
 			b, after, err := batchdecode.Next(rest)
@@ -338,7 +335,11 @@ func TestDecodingDoesNotAllocate(t *testing.T) {
 			}
 			var r batchdecode.Record
 			for it.Next(&r) {
-				headers = r.AppendHeaders(headers[:0])
+				for key := range r.Headers() {
+					if len(key) == 0 {
+						panic("no key")
+					}
+				}
 			}
 			if it.Err() != nil {
 				panic(it.Err())
@@ -346,4 +347,13 @@ func TestDecodingDoesNotAllocate(t *testing.T) {
 			rest = after
 		}
 	}))
+}
+
+type recordHeader struct{ Key, Value []byte }
+
+func headersOf(r *batchdecode.Record) (all []recordHeader) {
+	for key, value := range r.Headers() {
+		all = append(all, recordHeader{key, value})
+	}
+	return all
 }
