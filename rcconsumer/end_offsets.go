@@ -42,7 +42,7 @@ const minStableOffsetInterval = 100 * time.Millisecond
 // While a full buffer or a recent pause keeps a partition without a backlog out of
 // Fetch requests, its end offset is also listed up to 40 times a second, for [Position.CaughtUp].
 func StableOffsetInterval(d time.Duration) kgo.Opt {
-	return newOption("StableOffsetInterval", func(o *ownOptions) error {
+	return newOption(func(o *ownOptions) error {
 		if d < minStableOffsetInterval {
 			return fmt.Errorf("StableOffsetInterval(%v): must be at least %v", d, minStableOffsetInterval)
 		}

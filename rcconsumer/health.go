@@ -20,7 +20,7 @@ const DefaultBlockedAfter = time.Minute
 // watermark. Choose a value above the normal transaction duration in your
 // cluster. The default is [DefaultBlockedAfter]; d must not be negative.
 func BlockedAfter(d time.Duration) kgo.Opt {
-	return newOption("BlockedAfter", func(o *ownOptions) error {
+	return newOption(func(o *ownOptions) error {
 		if d < 0 {
 			return fmt.Errorf("BlockedAfter(%v): must not be negative", d)
 		}

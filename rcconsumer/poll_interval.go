@@ -34,7 +34,7 @@ import (
 // because kgo would rediscover the topics immediately. Every later poll returns
 // the error.
 func MaxPollInterval(d time.Duration) kgo.Opt {
-	return newOption("MaxPollInterval", func(o *ownOptions) error {
+	return newOption(func(o *ownOptions) error {
 		if d < time.Second {
 			return fmt.Errorf("MaxPollInterval(%v): must be at least a second", d)
 		}
