@@ -84,7 +84,7 @@ func TestRealNewGroupPrecedesItsTopic(t *testing.T) {
 	b.requireExact()
 }
 
-func TestRealContinuesAtTheRowsOfTheReleasedExample(t *testing.T) {
+func TestRealContinuesAtStoredRows(t *testing.T) {
 	eachDriver(t, func(t *testing.T, b *bank, driver string) {
 		b.kafka.Produce(t, b.topic, 1, b.batch(5, false))
 		b.pay(10)

@@ -9,8 +9,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// Dashboards depend on the names, types and labels that commits b127afe and fed9951
-// released. Do not regenerate the file.
+// Dashboards depend on the names, types and labels in this file, which is from
+// commits b127afe and fed9951. Do not regenerate it.
 func TestReleasedMetricsAreStable(t *testing.T) {
 	released, err := os.ReadFile("testdata/released-metrics.txt")
 	require.NoError(t, err)

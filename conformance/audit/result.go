@@ -80,7 +80,7 @@ type Finding struct {
 	See string `json:"see,omitempty"`
 	// Suspects is set if replicas differ, and the audit cannot tell which side is wrong. It lists
 	// the brokers of both sides. Broker is then only one of them, and may be healthy.
-	Suspects []int32 `json:"suspects,omitempty"`
+	Suspects []int32 `json:"suspects,omitzero"`
 }
 
 // names reports whether a broker is or may be the faulty one.
