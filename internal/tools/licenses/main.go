@@ -29,9 +29,9 @@ var (
 
 // listedPackage is the output of "go list".
 type listedPackage struct {
-	Dir, Root string
-	Standard  bool
-	Module    struct {
+	ImportPath, Dir, Root string
+	Standard              bool
+	Module                struct {
 		Path, Version, Dir string
 		Main               bool
 	}
@@ -56,11 +56,11 @@ func writeLicenses(program, output string) error {
 	files := map[string]string{} // by title
 	for _, p := range packages {
 		switch {
-		case p.Standard:
+		case p.ImportPath == "runtime": // a package that Go vendors can have the Root of the module that it is from
 			// Debian's Go lacks the files in its root. This module has the same ones.
 			terms := filepath.Join(p.Root, "src/vendor/golang.org/x/crypto")
 			err = addFiles(files, "Go", terms, terms)
-		case !p.Module.Main:
+		case !p.Standard && !p.Module.Main:
 			err = addFiles(files, p.Module.Path+" "+p.Module.Version, p.Module.Dir, p.Dir)
 		}
 		if err != nil {
@@ -79,7 +79,7 @@ func writeLicenses(program, output string) error {
 }
 
 func linkedPackages(program string) (packages []listedPackage, err error) {
-	list := exec.Command("go", "list", "-deps", "-json=Dir,Root,Standard,Module", program)
+	list := exec.Command("go", "list", "-deps", "-json=ImportPath,Dir,Root,Standard,Module", program)
 	list.Stderr = os.Stderr
 	text, err := list.Output()
 	if err != nil {
