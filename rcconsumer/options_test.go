@@ -310,7 +310,7 @@ func TestOptValuesCoversEveryOption(t *testing.T) {
 	files, err := filepath.Glob("*.go")
 	require.NoError(t, err)
 	seen := 0
-	constructor := regexp.MustCompile(`new(?:Group)?Option\("(\w+)"`)
+	constructor := regexp.MustCompile(`(?m)^func ([A-Z]\w+)\(.*\{\n\treturn new(?:Group)?Option\(`)
 	for _, file := range files {
 		source, err := os.ReadFile(file)
 		require.NoError(t, err)
@@ -319,7 +319,7 @@ func TestOptValuesCoversEveryOption(t *testing.T) {
 			require.NotNil(t, c.OptValues(match[1]), match[1])
 		}
 	}
-	require.GreaterOrEqual(t, seen, 13)
+	require.GreaterOrEqual(t, seen, 22)
 }
 
 func TestReadOptsReturnsValuesAndDefaults(t *testing.T) {
