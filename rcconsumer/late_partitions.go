@@ -97,5 +97,12 @@ func (g *group) inheritFirstCounts(ctx context.Context, offsets map[string]map[i
 			g.inheritFirstCount(k.Topic, commit.Metadata)
 		}
 	}
+	if g.c.cfg.adjust != nil {
+		// That function may commit a start, and so cannot wait for the metadata goroutine, as the consumer's own starts do.
+		// The next member would take a commit without the count for a sign that no partition is late.
+		if resp, err := g.c.cl.RequestCachedMetadata(ctx, newMetadataRequest(undecided), g.c.cfg.metadataMaxAge); err == nil {
+			g.c.meta.observeFirstCounts(ctx, resp, false)
+		}
+	}
 	return nil
 }

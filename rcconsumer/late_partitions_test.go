@@ -3,7 +3,9 @@ package rcconsumer_test
 import (
 	"context"
 	"fmt"
+	"io"
 	"slices"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -233,6 +235,34 @@ func TestWhichCommitsGetTheFirstCount(t *testing.T) {
 			})
 		})
 	}
+}
+
+// rcc commits its starts in this way.
+func TestCommitDuringAdjustmentGetsTheFirstCount(t *testing.T) {
+	kafkatest.Virtual(t, kafkatest.Config{Nodes: 2}, func(t *testing.T, cluster *kafkatest.Cluster) {
+		topic := cluster.Topic(t, kafkatest.TopicConfig{Partitions: 3})
+		// Before the assignment, no second broker confirms the count.
+		var assigned atomic.Bool
+		fake := cluster.Fake()
+		fake.ControlKey(kmsg.Metadata.Int16(), func(kmsg.Request) (kmsg.Response, error, bool) {
+			fake.KeepControl()
+			return nil, io.EOF, fake.CurrentNode() == 1 && !assigned.Load()
+		})
+		created := make(chan *rcconsumer.Consumer, 1)
+		commitStart := func(ctx context.Context, offsets map[string]map[int32]kgo.Offset) (map[string]map[int32]kgo.Offset, error) {
+			c := <-created
+			c.CommitOffsetsSync(ctx, map[string]map[int32]kgo.EpochOffset{topic: {0: {Epoch: -1}}}, nil)
+			return offsets, nil
+		}
+		c := consumerOf(t, cluster, kgo.ConsumerGroup("g"), kgo.ConsumeTopics(topic), startAtEnd, rctest.ManualCommit, kgo.AdjustFetchOffsetsFn(commitStart),
+			rcconsumer.OnOffsetsFetched(func(context.Context, *rcconsumer.Consumer, *kmsg.OffsetFetchResponse) error {
+				assigned.Store(true)
+				return nil
+			}))
+		created <- c
+		awaitStart(t, c, topic)
+		require.Contains(t, groupCommit(t, cluster, "g", topic, 0).Metadata, ";partitions=3")
+	})
 }
 
 func groupCommit(t *testing.T, cluster *kafkatest.Cluster, group, topic string, partition int32) kadm.Offset {
