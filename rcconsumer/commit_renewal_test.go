@@ -306,6 +306,6 @@ func TestRealQuietCommitOutlastsAStop(t *testing.T) {
 	}
 	expires(topic + "kgo")
 	for _, client := range []string{"rcconsumer", "session"} {
-		require.EqualValues(t, 1, groupCommit(t, cluster, topic+client, topic, 0).At, client)
+		require.EqualValues(t, 1, groupCommit(t, cluster, topic+client, topic).At, client)
 	}
 }

@@ -98,8 +98,7 @@ func (g *group) inheritFirstCounts(ctx context.Context, offsets map[string]map[i
 		}
 	}
 	if g.c.cfg.adjust != nil {
-		// That function may commit a start, and so cannot wait for the metadata goroutine, as the consumer's own starts do.
-		// The next member would take a commit without the count for a sign that no partition is late.
+		// That function may commit a start before the metadata goroutine has the count, which the next member then lacks.
 		if resp, err := g.c.cl.RequestCachedMetadata(ctx, newMetadataRequest(undecided), g.c.cfg.metadataMaxAge); err == nil {
 			g.c.meta.observeFirstCounts(ctx, resp, false)
 		}

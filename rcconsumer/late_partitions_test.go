@@ -231,7 +231,7 @@ func TestWhichCommitsGetTheFirstCount(t *testing.T) {
 				awaitStart(t, c, topic)
 				cluster.Produce(t, topic, 0, kafkatest.Values("a"))
 				require.NoError(t, c.CommitRecords(test.edit(t.Context()), rctest.Read(t, c, 1)...))
-				require.Regexp(t, test.want, groupCommit(t, cluster, "g", topic, 0).Metadata)
+				require.Regexp(t, test.want, groupCommit(t, cluster, "g", topic).Metadata)
 			})
 		})
 	}
@@ -261,14 +261,15 @@ func TestCommitDuringAdjustmentGetsTheFirstCount(t *testing.T) {
 			}))
 		created <- c
 		awaitStart(t, c, topic)
-		require.Contains(t, groupCommit(t, cluster, "g", topic, 0).Metadata, ";partitions=3")
+		require.Contains(t, groupCommit(t, cluster, "g", topic).Metadata, ";partitions=3")
 	})
 }
 
-func groupCommit(t *testing.T, cluster *kafkatest.Cluster, group, topic string, partition int32) kadm.Offset {
+// groupCommit returns that of partition 0.
+func groupCommit(t *testing.T, cluster *kafkatest.Cluster, group, topic string) kadm.Offset {
 	commits, err := cluster.Admin().FetchOffsets(t.Context(), group)
 	require.NoError(t, err)
-	if commit, ok := commits.Lookup(topic, partition); ok {
+	if commit, ok := commits.Lookup(topic, 0); ok {
 		return commit.Offset
 	}
 	return kadm.Offset{At: -1}

@@ -57,7 +57,7 @@ func TestRealCommitIgnoresAProducedRecord(t *testing.T) {
 					require.Len(t, records, 5)
 					require.NoError(t, c.ProduceSync(t.Context(), records[1]).FirstErr())
 					acknowledge(t, c, records)
-					require.EqualValues(t, 5, groupCommit(t, cluster, group, topic, 0).At)
+					require.EqualValues(t, 5, groupCommit(t, cluster, group, topic).At)
 				})
 			})
 		}
