@@ -5,7 +5,6 @@ import (
 	"encoding/binary"
 	"fmt"
 	"math"
-	"runtime"
 	"slices"
 	"testing"
 
@@ -15,16 +14,8 @@ import (
 
 	"example.com/readcommitted/batchdecode"
 	"example.com/readcommitted/internal/testkit/batchtest"
+	"example.com/readcommitted/internal/testkit/sizetest"
 )
-
-// allocated returns the number of bytes allocated while f runs.
-func allocated(f func()) uint64 {
-	var before, after runtime.MemStats
-	runtime.ReadMemStats(&before)
-	f()
-	runtime.ReadMemStats(&after)
-	return after.TotalAlloc - before.TotalAlloc
-}
 
 const xerial = "\x82SNAPPY\x00\x00\x00\x00\x01\x00\x00\x00\x01"
 
@@ -135,7 +126,7 @@ func TestDecompressionBombsAreRejected(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			const limit = 1 << 20
 			var err error
-			used := allocated(func() { _, err = d.Decompress(tt.c, tt.src, limit) })
+			used := sizetest.Allocated(func() { _, err = d.Decompress(tt.c, tt.src, limit) })
 			require.ErrorIs(t, err, batchdecode.ErrTooLarge)
 			require.Less(t, used, uint64(24<<20), "want at most two 8 MiB block buffers plus overhead")
 		})
@@ -160,7 +151,7 @@ func TestImpossibleSizeIsNotAllocated(t *testing.T) {
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			var err error
-			used := allocated(func() { _, err = d.Decompress(tt.c, tt.src, 1<<30) })
+			used := sizetest.Allocated(func() { _, err = d.Decompress(tt.c, tt.src, 1<<30) })
 			require.ErrorIs(t, err, batchdecode.ErrCorrupt)
 			require.Less(t, used, uint64(2<<20))
 		})
@@ -274,7 +265,7 @@ func TestZstdDictionaryIsRejected(t *testing.T) {
 func TestZstdWindowMayExceedLimit(t *testing.T) {
 	src := compressedFiles(t)["window.zstd"]
 	var err error
-	used := allocated(func() { _, err = d.Decompress(batchdecode.CodecZstd, src, len(plain)) })
+	used := sizetest.Allocated(func() { _, err = d.Decompress(batchdecode.CodecZstd, src, len(plain)) })
 	require.NoError(t, err)
 	require.Less(t, used, uint64(4<<20))
 }

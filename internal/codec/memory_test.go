@@ -15,6 +15,7 @@ import (
 
 	"example.com/readcommitted/batchdecode"
 	"example.com/readcommitted/internal/testkit/batchtest"
+	"example.com/readcommitted/internal/testkit/sizetest"
 )
 
 func TestLargeOutputIsAllocatedOnce(t *testing.T) {
@@ -26,7 +27,7 @@ func TestLargeOutputIsAllocatedOnce(t *testing.T) {
 			src := bytes.Repeat(c.Compress(part), frames)
 			var out []byte
 			var err error
-			used := allocated(func() { out, err = d.Decompress(wireCodec(c), src, size) })
+			used := sizetest.Allocated(func() { out, err = d.Decompress(wireCodec(c), src, size) })
 			require.NoError(t, err)
 			require.Less(t, used, uint64(size+overhead))
 			require.Equal(t, size, len(out))
@@ -34,7 +35,7 @@ func TestLargeOutputIsAllocatedOnce(t *testing.T) {
 				require.True(t, bytes.Equal(part, got))
 			}
 
-			used = allocated(func() { _, err = d.Decompress(wireCodec(c), src, size-1) })
+			used = sizetest.Allocated(func() { _, err = d.Decompress(wireCodec(c), src, size-1) })
 			require.ErrorIs(t, err, batchdecode.ErrTooLarge)
 			require.Less(t, used, uint64(overhead))
 		})
@@ -60,7 +61,7 @@ func TestZstdHeaderCannotInflateMemory(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			var err error
-			used := allocated(func() { _, err = d.Decompress(batchdecode.CodecZstd, tt.src, 0) })
+			used := sizetest.Allocated(func() { _, err = d.Decompress(batchdecode.CodecZstd, tt.src, 0) })
 			require.ErrorIs(t, err, tt.want)
 			require.Less(t, used, uint64(2*size))
 		})

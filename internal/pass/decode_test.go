@@ -11,6 +11,7 @@ import (
 	"example.com/readcommitted/batchdecode"
 	"example.com/readcommitted/internal/pass"
 	"example.com/readcommitted/internal/testkit/batchtest"
+	"example.com/readcommitted/internal/testkit/sizetest"
 )
 
 func TestDecodeFillsEveryField(t *testing.T) {
@@ -139,7 +140,7 @@ func TestInflatedCountDoesNotDriveAllocation(t *testing.T) {
 				require.NoError(t, res.Err)
 				d := &pass.Decoder{Pools: pools}
 				var err error
-				used := allocated(func() { _, err = d.Append(nil, res.Kept[0]) })
+				used := sizetest.Allocated(func() { _, err = d.Append(nil, res.Kept[0]) })
 				require.ErrorIs(t, err, batchdecode.ErrCorrupt)
 				require.Less(t, used, uint64(6<<20))
 			})

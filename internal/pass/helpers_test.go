@@ -2,7 +2,6 @@ package pass_test
 
 import (
 	"os"
-	"runtime"
 	"sync"
 	"testing"
 
@@ -60,15 +59,6 @@ func offsets(records []*kgo.Record) []int64 {
 		out = append(out, r.Offset)
 	}
 	return out
-}
-
-// allocated returns the number of bytes allocated while f runs.
-func allocated(f func()) uint64 {
-	var before, after runtime.MemStats
-	runtime.ReadMemStats(&before)
-	f()
-	runtime.ReadMemStats(&after)
-	return after.TotalAlloc - before.TotalAlloc
 }
 
 const (

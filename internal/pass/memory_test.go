@@ -14,6 +14,7 @@ import (
 
 	"example.com/readcommitted/internal/pass"
 	"example.com/readcommitted/internal/testkit/batchtest"
+	"example.com/readcommitted/internal/testkit/sizetest"
 )
 
 func liveHeap() int64 {
@@ -70,12 +71,12 @@ func TestLargeBatchIsAllocatedOnce(t *testing.T) {
 			var err error
 			var reported int
 			d := &pass.Decoder{Pools: tt.pools, Read: func(m kgo.FetchBatchMetrics) { reported = m.UncompressedBytes }}
-			require.Less(t, allocated(func() { _, err = decode(d, tt.res) }), uint64(size+overhead))
+			require.Less(t, sizetest.Allocated(func() { _, err = decode(d, tt.res) }), uint64(size+overhead))
 			require.NoError(t, err)
 			require.InDelta(t, size, reported, 100)
 
 			d.MaxBatchBytes = size
-			require.Less(t, allocated(func() { _, err = decode(d, tt.res) }), uint64(overhead))
+			require.Less(t, sizetest.Allocated(func() { _, err = decode(d, tt.res) }), uint64(overhead))
 			require.True(t, pass.IsTooLarge(err))
 		})
 	}
