@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"crypto/sha1"
 	"crypto/subtle"
-	"crypto/x509/pkix"
 	"encoding/asn1"
 	"encoding/binary"
 	"slices"
@@ -97,10 +96,7 @@ func VerifyJKS(signed, digest []byte, password string) bool {
 // DecryptJKSKey returns a key in PKCS#8. Its encrypted form is a salt, the key XORed
 // with a chain of digests that starts at the salt, and the key's digest.
 func DecryptJKSKey(encrypted []byte, password string) ([]byte, bool) {
-	var info struct {
-		Algorithm pkix.AlgorithmIdentifier
-		Data      []byte
-	}
+	var info encryptedKey
 	if _, err := asn1.Unmarshal(encrypted, &info); err != nil || len(info.Data) < 2*sha1.Size {
 		return nil, false
 	}
