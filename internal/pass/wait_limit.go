@@ -108,19 +108,6 @@ func (t *txnWait) name(from, to int64) {
 	t.abortedTo = max(t.abortedTo, to)
 }
 
-// reach returns the offset up to which the producer's batches belong to a transaction that is open at from. After an
-// offset gap, they may be of a later one. A list that has outlived its marker must not drop those.
-func (t *txnWait) reach(headers []abortset.Batch, from int64) int64 {
-	for _, h := range headers[indexOf(headers, from):] {
-		own := h.ProducerID == t.producer && h.Kind != abortset.Plain && h.Kind != abortset.OtherControl
-		if h.BaseOffset > from || (own && !t.continuesWith(&h)) {
-			break
-		}
-		from = h.LastOffset + 1
-	}
-	return from
-}
-
 // waitLimit measures the waits of one partition. It is a cache: a forgotten transaction waits again.
 type waitLimit struct {
 	replicaFetchBytes int64
@@ -212,10 +199,11 @@ func (l *waitLimit) observeEnd(highWatermark int64) {
 // verdict of an earlier list extends into this response, whose own list may omit the transaction.
 func (l *waitLimit) observeList(r *listedResponse, showsEnds bool) {
 	sb, from, end := &r.batches, r.from, r.batches.end()
+	batches, all := responseIndex{headers: sb.headers}, responseIndex{headers: r.headers}
 	inView := func(t *txnWait) bool { return t.first < end && from <= t.end }
 	for t := range l.all {
 		if showsEnds && t.abortedTo > 0 && from <= t.abortedTo {
-			t.abortedTo = t.reach(sb.headers, t.abortedTo)
+			t.abortedTo = batches.reach(t, t.abortedTo)
 		}
 		if r.stable && inView(t) {
 			t.start(l.clock)
@@ -235,7 +223,7 @@ func (l *waitLimit) observeList(r *listedResponse, showsEnds bool) {
 			if !inView(t) || a.FirstOffset >= end {
 				continue
 			}
-			first, to := max(t.first, a.FirstOffset), min(t.end, t.reach(r.headers, max(start, a.FirstOffset)))
+			first, to := max(t.first, a.FirstOffset), min(t.end, all.reach(t, max(start, a.FirstOffset)))
 			if first < to {
 				t.name(first, to)
 			}
