@@ -49,7 +49,7 @@ func timedClients(b *testing.B, kinds ...string) []timedClient {
 	clients := []timedClient{{"kgo", build("..", "kgo"), "kgo"}}
 	for _, kind := range kinds {
 		clients = append(clients, timedClient{kind, build("..", kind), kind})
-		if *control != "" && kind != "required" {
+		if *control != "" && kind != "required" && kind != "512MiB" {
 			clients = append(clients, timedClient{"control-" + kind, build(*control, kind), kind})
 		}
 	}
@@ -60,7 +60,9 @@ func timedClients(b *testing.B, kinds ...string) []timedClient {
 type timedRead struct {
 	broker, topic, clientID string
 	delay                   time.Duration // of each request; rcc needs one, because only the proxy counts its download
+	bandwidth               float64       // in bytes a second, or 0
 	records                 int
+	partitions              int32
 	tails                   bool
 }
 
@@ -71,12 +73,13 @@ type measures map[string]float64
 func (c timedClient) read(b *testing.B, r timedRead) measures {
 	m := make(measures)
 	var proxy *delay.Proxy
-	if r.delay > 0 {
+	if r.delay > 0 || r.bandwidth > 0 {
 		var err error
 		if proxy, err = delay.Start(r.broker, r.delay); !assert.NoError(b, err) {
 			return m
 		}
 		defer proxy.Close()
+		proxy.LimitBandwidth(r.bandwidth)
 		r.broker = proxy.Addr()
 	}
 	if r.clientID == "" {
@@ -84,6 +87,7 @@ func (c timedClient) read(b *testing.B, r timedRead) measures {
 	}
 
 	args := []string{"-client", c.kind, "-broker", r.broker, "-topic", r.topic, "-id", r.clientID, "-records", strconv.Itoa(r.records), fmt.Sprint("-ages=", r.tails)}
+	args = append(args, fmt.Sprint("-partitions=", r.partitions))
 	if c.kind == "rcc" {
 		args = []string{"consume", r.topic, "-b", r.broker, "-q", "-n", strconv.Itoa(r.records), "-f", `%h{%k}\n`}
 	}
@@ -108,7 +112,8 @@ func (c timedClient) read(b *testing.B, r timedRead) measures {
 	return m
 }
 
-// reportBesideKgo reports the medians of the rounds: kgo's values, and the others' ratios to them. Ages are differences.
+// reportBesideKgo reports the medians of the rounds: kgo's values, and the others' ratios to them. Ages are
+// differences, and the peak RSS is in MB.
 func reportBesideKgo(b *testing.B, clients []timedClient, round func() []measures) {
 	samples := make(map[string][]float64)
 	for b.Loop() {
@@ -125,7 +130,7 @@ func addRound(samples map[string][]float64, clients []timedClient, results []mea
 		for unit, value := range m {
 			name := clients[i].name + "-" + unit
 			switch {
-			case i == 0:
+			case i == 0, unit == "peak-RSS":
 			case strings.HasSuffix(unit, "-ms"):
 				name += "-kgo"
 				value -= results[0][unit]

@@ -47,6 +47,13 @@ func BenchmarkMarkersInterfaces(b *testing.B) {
 	)
 }
 
+// BenchmarkMarkersRoom is for backlogs whose open transactions do not fit the room together.
+func BenchmarkMarkersRoom(b *testing.B) {
+	delays := []time.Duration{0, 20 * time.Millisecond}
+	compareOnLogs(b, timedClients(b, "rc", "readers"), delays, markersLog{name: "32x20MB", partitions: 32, producers: 1, batchKB: 100, txnKB: 20_000, mbs: 60})
+	compareOnLogs(b, timedClients(b, "rc"), delays, markersLog{name: "200x3x1MB", partitions: 200, producers: 3, batchKB: 100, txnKB: 1000, mbs: 6})
+}
+
 func compareOnLogs(b *testing.B, clients []timedClient, delays []time.Duration, logs ...markersLog) {
 	c := kafkatest.Real(b, kafkatest.Config{Settings: map[string]string{"log.cleaner.backoff.ms": "200"}})
 	for _, log := range logs {
@@ -54,7 +61,7 @@ func compareOnLogs(b *testing.B, clients []timedClient, delays []time.Duration, 
 			topic, records := log.write(b, c)
 			for _, d := range delays {
 				b.Run(d.String(), func(b *testing.B) {
-					takeTurns(b, clients, timedRead{broker: c.Addrs()[0], topic: topic, records: records, delay: d})
+					takeTurns(b, clients, timedRead{broker: c.Addrs()[0], topic: topic, records: records, partitions: log.partitions, delay: d})
 				})
 			}
 		})
@@ -63,8 +70,17 @@ func compareOnLogs(b *testing.B, clients []timedClient, delays []time.Duration, 
 
 // BenchmarkMarkersOutbox is for the log with the most markers: each transaction has one record.
 func BenchmarkMarkersOutbox(b *testing.B) {
+	compareOnSegments(b, dataset.Shape{Partitions: 6, Records: 1_440_000, BatchRecords: 1, ValueBytes: 400, Headers: 2, Codec: "none", Aborted: 1, Producers: 8, TxnBatches: 1})
+}
+
+// BenchmarkMarkersOpenTransactions has 5,000 transactions that are open at once. One in a hundred commits, so that a
+// client has records to end with.
+func BenchmarkMarkersOpenTransactions(b *testing.B) {
+	compareOnSegments(b, dataset.Shape{Partitions: 1, Records: 200_000, BatchRecords: 1, ValueBytes: 100, Codec: "none", Aborted: 99, Producers: 5000, TxnBatches: 40})
+}
+
+func compareOnSegments(b *testing.B, shape dataset.Shape) {
 	s := openSite(b, func() (*site.Site, error) { return site.Start(b.Context(), localkafka.Config{}) })
-	shape := dataset.Shape{Partitions: 6, Records: 1_440_000, BatchRecords: 1, ValueBytes: 400, Headers: 2, Codec: "none", Aborted: 1, Producers: 8, TxnBatches: 1}
 	require.NoError(b, s.Writer.Segments(b.Context(), s.Cluster.Node(0), []dataset.Shape{shape}))
 	delivered, _ := shape.Sums()
 	takeTurns(b, timedClients(b, "rc", "required"), timedRead{broker: s.Brokers, topic: shape.Topic(), records: int(delivered.Records)})

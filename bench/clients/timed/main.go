@@ -1,15 +1,17 @@
 // Timed reads a number of records from the start of a topic, for the benchmarks of markers, and prints a JSON report.
-// It imports only released packages, so that it builds against an earlier release too.
+// It imports only packages that were released, so that it builds against an earlier release too.
 package main
 
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"flag"
 	"log"
 	"net"
 	"os"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -17,6 +19,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"example.com/readcommitted/bench/internal/usage"
 	"example.com/readcommitted/rcconsumer"
 	"example.com/readcommitted/rckafkago"
 )
@@ -25,6 +28,7 @@ import (
 type meter struct {
 	received, fetches atomic.Int64
 	records           int
+	partitions        int // for the client "readers"
 	tails             bool
 	ages              []time.Duration // only while tailing
 }
@@ -74,6 +78,25 @@ func (m *meter) poll(client poller, records int) (err error) {
 	return err
 }
 
+// readEach has a reader for each partition. All partitions have the same number of records.
+func (m *meter) readEach(config kafka.ReaderConfig, opts []kgo.Opt, records int) error {
+	var running sync.WaitGroup
+	errs := make([]error, m.partitions)
+	for partition := range m.partitions {
+		config.Partition = partition
+		reader, err := rckafkago.NewReaderWithOptions(config, opts...)
+		running.Go(func() {
+			for n := 0; err == nil && n < records/m.partitions; n++ {
+				_, err = reader.ReadMessage(context.Background())
+			}
+			errs[partition] = err
+		})
+	}
+	running.Wait()
+	m.records = records
+	return errors.Join(errs...)
+}
+
 func (m *meter) read(client, broker, topic, clientID string, records int) error {
 	shared := []kgo.Opt{kgo.ClientID(clientID), kgo.Dialer(m.dial), kgo.WithHooks(m)}
 	opts := append(slices.Clone(shared), kgo.SeedBrokers(broker), kgo.ConsumeTopics(topic), kgo.FetchIsolationLevel(kgo.ReadCommitted()))
@@ -93,8 +116,12 @@ func (m *meter) read(client, broker, topic, clientID string, records int) error 
 			m.add(message.Time)
 		}
 		return err
+	case "readers":
+		return m.readEach(kafka.ReaderConfig{Brokers: []string{broker}, Topic: topic, MaxBytes: 10e6}, shared, records)
 	case "required":
 		opts = append(opts, rcconsumer.RequireMarkers())
+	case "512MiB":
+		opts = append(opts, rcconsumer.BufferBytes(512<<20))
 	}
 	c, err := rcconsumer.New(opts...)
 	if err != nil {
@@ -105,11 +132,12 @@ func (m *meter) read(client, broker, topic, clientID string, records int) error 
 
 func main() {
 	var m meter
-	client := flag.String("client", "rc", "kgo, rc, required or rckafkago")
+	client := flag.String("client", "rc", "kgo, rc, required, 512MiB, rckafkago or readers")
 	broker := flag.String("broker", "", "a seed address")
 	topic := flag.String("topic", "", "the topic")
 	clientID := flag.String("id", "timed", "the client ID, and any group")
 	records := flag.Int("records", 0, "how many to read")
+	flag.IntVar(&m.partitions, "partitions", 1, "of the topic")
 	flag.BoolVar(&m.tails, "ages", false, "report the ages of the records")
 	flag.Parse()
 
@@ -120,6 +148,7 @@ func main() {
 		log.Fatalf("got %d records, not %d", m.records, *records)
 	}
 	report := map[string]float64{"MB": float64(m.received.Load()) / 1e6, "fetches": float64(m.fetches.Load())}
+	report["peak-RSS"] = float64(usage.PeakKiB(os.Getpid())) * 1024 / 1e6
 	if m.tails {
 		slices.Sort(m.ages)
 		report["p50-ms"] = m.ages[len(m.ages)/2].Seconds() * 1000

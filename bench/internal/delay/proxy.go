@@ -1,5 +1,5 @@
 // Package delay is a TCP proxy that adds a fixed delay to each request to one Kafka
-// broker. Requests in flight wait concurrently, and bandwidth is not limited.
+// broker. Requests in flight wait concurrently. It can also limit the bandwidth of responses.
 package delay
 
 import (
@@ -36,6 +36,7 @@ type Proxy struct {
 
 	firstConnection, firstFetch atomic.Pointer[time.Time]
 	fetched                     atomic.Int64
+	link                        link
 }
 
 // request is a frame on its way to the broker.
@@ -182,7 +183,7 @@ func (p *Proxy) respond(ctx context.Context, client io.Writer, broker io.Reader,
 		if r.key == kmsg.Metadata || r.key == kmsg.FindCoordinator {
 			err = p.advertise(client, io.LimitReader(broker, size), r)
 		} else if _, err = client.Write(length[:]); err == nil {
-			_, err = io.CopyN(client, broker, size) // on Linux a splice, which copies nothing
+			err = p.link.copy(ctx, client, broker, size)
 		}
 		if err != nil {
 			return err
