@@ -41,6 +41,7 @@ func (p *State) updateHeldSinceLocked(lsoChanged bool, now time.Time) {
 // changeLogLocked records that the log may differ from the one that earlier responses described.
 func (p *State) changeLogLocked() {
 	p.logVersion++
+	p.wait.recentLSOs = nil
 	// Other transactions may now have the same offsets. An old outcome would leak or drop their records.
 	p.cursor.ForgetOutcomes()
 }

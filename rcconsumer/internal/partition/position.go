@@ -192,6 +192,7 @@ func (p *State) userSeekLocked(to kgo.EpochOffset) {
 	}
 	p.start = kgoopt.Offset{At: to.Offset, Epoch: -1, Stored: true}
 	p.classifySeekLocked(to.Offset)
+	p.wait.recentLSOs = nil // also if the seek changes no record, because the program may just have written one
 
 	if p.continuesAtLocked(to) {
 		p.group.leave(p.pos.Next)
@@ -246,6 +247,7 @@ func (p *State) seekLocked(at int64, epoch int32) {
 	p.invisibleFrom = p.positionOffsetLocked()
 
 	p.misjudged = false
+	p.wait.recentLSOs = nil
 	p.lastTimestamp = time.Time{}
 	p.retry = retryState{}
 	p.failures.list.Reset()

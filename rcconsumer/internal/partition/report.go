@@ -15,6 +15,8 @@ type Snapshot struct {
 	EndsOutdated bool
 	// FetchHeld is like EndsOutdated if the fetcher has held back a request since its latest response.
 	FetchHeld bool
+	// AtRecentLSO is set if the position counts as caught up, although batches below the LSO wait for a marker.
+	AtRecentLSO bool
 	// Hold is the error of a missing marker at the position, or nil.
 	Hold error
 	// HeldSince is when an open transaction began to block the current LSO, or zero if none does.
@@ -38,6 +40,7 @@ func (p *State) Snapshot() Snapshot {
 		Position: p.positionLocked(), Hold: p.reachedHoldLocked(), HeldSince: p.heldSince, Stats: p.stats,
 		Leader: p.leader, LeaderEpoch: p.leaderEpoch, Revoked: p.group.revoked(), Lost: p.group.lost(), Closed: p.closed,
 	}
+	s.AtRecentLSO = p.reachedRecentLSOLocked()
 	if !p.queue.Deliverable() && !p.paused() {
 		s.EndsOutdated = p.outdatedLocked()
 		s.FetchHeld = p.fetcher != nil && p.fetcher.Held()
