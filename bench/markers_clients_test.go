@@ -37,7 +37,11 @@ func timedClients(b *testing.B, kinds ...string) []timedClient {
 	require.NoError(b, err)
 	build := func(root, kind string) string {
 		program := filepath.Join(b.TempDir(), kind)
-		args := []string{"-C", filepath.Join(root, "bench"), "build", "-o", program, source}
+		module, err := filepath.Abs(filepath.Join(root, "bench"))
+		require.NoError(b, err)
+		overlay := program + ".json" // the control has an earlier client
+		require.NoError(b, os.WriteFile(overlay, fmt.Appendf(nil, `{"Replace": {%q: %q}}`, filepath.Join(module, "clients/timed/main.go"), source), 0o600))
+		args := []string{"-C", module, "build", "-overlay", overlay, "-o", program, "./clients/timed"}
 		if kind == "rcc" {
 			args = []string{"-C", root, "build", "-o", program, "./cmd/rcc"}
 		}

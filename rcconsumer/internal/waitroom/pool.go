@@ -1,0 +1,142 @@
+package waitroom
+
+import (
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+// A program with a reader for each partition has the same problem between its consumers. They stand in a queue too.
+// But they are independent, so each waits only while another is using its turn to feed a waiting application. One
+// that is slow, hangs or is not polled therefore holds up no other for long. No consumer wakes another: each looks again.
+
+const (
+	// Recheck is the time after which a consumer without a turn looks again.
+	Recheck = 5 * time.Millisecond
+	// maxStandstill is how long a consumer waits while no other makes progress.
+	maxStandstill = 100 * time.Millisecond
+	// maxPatience is how long it waits in any case. Together with the limit of a wait, it stays below 10 s.
+	maxPatience = 4 * time.Second
+	// maxRoundTrip is that of the most distant broker for which it waits. Beyond that, the connections of many
+	// consumers gain more than the second download costs.
+	maxRoundTrip = 5 * time.Millisecond
+)
+
+// Pool is the queue of the consumers that share their room. It is safe for concurrent use.
+type Pool struct {
+	limit    int64
+	progress atomic.Uint64 // counts the responses that a turn has brought to a waiting application
+
+	mu    sync.Mutex
+	queue []*Member
+}
+
+// NewPool returns a pool of limit bytes.
+func NewPool(limit int64) *Pool { return &Pool{limit: limit} }
+
+// memberState is a consumer's relation to the queue.
+type memberState uint8
+
+const (
+	outside  memberState = iota
+	waiting              // for a turn
+	admitted             // it has a turn
+	// impatient reads on without a turn, until its wait has ended.
+	impatient
+)
+
+// Member is a consumer's place in a Pool. Only Received is safe for concurrent use.
+type Member struct {
+	pool  *Pool
+	bytes int64 // held and wanted; guarded by pool.mu
+
+	state        memberState
+	waitingSince time.Time
+	hasTurn      atomic.Bool  // the state is admitted
+	took         atomic.Int64 // the time of its latest response with a backlog
+	// progress is the pool's count, which was first seen at progressAt.
+	progress   uint64
+	progressAt time.Time
+}
+
+// NewMember returns a member that is not in the queue.
+func (p *Pool) NewMember() *Member { return &Member{pool: p} }
+
+// Request describes the waits of a consumer.
+type Request struct {
+	Held, Wanted int64
+	// Cramped is set if the pool, and not the consumer's own limit, lacks the memory for its next response.
+	Cramped   bool
+	RoundTrip time.Duration
+	Now       time.Time
+}
+
+// Ask reports whether the consumer may read on. If not, drops is set if earlier ones need the room of its batches.
+func (m *Member) Ask(r Request) (turn, drops bool) {
+	room, first := m.enqueue(r.Held + r.Wanted)
+	if progress := m.pool.progress.Load(); progress != m.progress || m.progressAt.IsZero() {
+		m.progress = progress
+		m.progressAt = r.Now
+	}
+
+	standstill := max(maxStandstill, 2*time.Duration(m.took.Load())) // the others' responses are as slow as its own
+	fits := (first || r.Held+r.Wanted <= room) && !r.Cramped
+	switch {
+	case m.state == impatient:
+	case fits:
+		m.setState(admitted)
+	case r.RoundTrip > maxRoundTrip, r.Now.Sub(m.progressAt) >= standstill, m.state == waiting && r.Now.Sub(m.waitingSince) >= maxPatience:
+		m.setState(impatient)
+	case m.state != waiting:
+		m.setState(waiting)
+		m.waitingSince = r.Now
+	}
+	return m.state != waiting, m.state == waiting && !first && r.Held > room
+}
+
+func (m *Member) setState(s memberState) {
+	m.state = s
+	m.hasTurn.Store(s == admitted)
+}
+
+// enqueue returns the room that the earlier members leave.
+func (m *Member) enqueue(bytes int64) (room int64, first bool) {
+	p := m.pool
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	m.bytes = bytes
+	at := slices.Index(p.queue, m)
+	if at < 0 {
+		at = len(p.queue)
+		p.queue = append(p.queue, m)
+	}
+
+	room = p.limit
+	for i, earlier := range p.queue[:at] {
+		if i == 0 || earlier.bytes <= room { // a short wait may pass a long one that does not fit yet
+			room -= earlier.bytes
+		}
+	}
+	return room, at == 0
+}
+
+// Leave ends the consumer's turn or its waiting. Its next Ask is at the end of the queue.
+func (m *Member) Leave() {
+	if m.state == outside {
+		return
+	}
+	m.setState(outside)
+	p := m.pool
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.queue = slices.DeleteFunc(p.queue, func(other *Member) bool { return other == m })
+}
+
+// Received follows a response with a backlog. awaited is set if the consumer's application has waited for it.
+func (m *Member) Received(took time.Duration, awaited bool) {
+	m.took.Store(int64(took))
+	if awaited && m.hasTurn.Load() {
+		m.pool.progress.Add(1)
+	}
+}

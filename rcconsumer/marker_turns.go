@@ -1,0 +1,182 @@
+package rcconsumer
+
+import (
+	"cmp"
+	"math"
+	"slices"
+	"sync"
+	"time"
+
+	"example.com/readcommitted/rcconsumer/internal/fetchbuf"
+	"example.com/readcommitted/rcconsumer/internal/partition"
+	"example.com/readcommitted/rcconsumer/internal/waitroom"
+)
+
+const (
+	// starvingAfter is how long the application may get no records before one wait gets the whole link. Each wait is
+	// charged only for its share of the link, so many together would take many times their limit.
+	starvingAfter = 2 * time.Second
+	// turnRecheck is how soon a fetcher finds that another broker's partition has lost its turn, as by a hang.
+	turnRecheck = 250 * time.Millisecond
+)
+
+// markerTurns is the consumer's queue of the partitions with long waits for markers; see package waitroom.
+type markerTurns struct {
+	member *waitroom.Member // nil unless the process shares the room
+
+	// mu is held while the turns are assigned. A partition can join meanwhile, so that has a lock of its own.
+	mu      sync.Mutex
+	queue   []queuedWait
+	tickets int64            // issued so far
+	claims  []waitroom.Claim // scratch memory
+	// busySince is when the queue last began with a partition at the end of its log. Until then, there were no records.
+	busySince time.Time
+
+	joinMu sync.Mutex
+	joined []*partition.State
+}
+
+// queuedWait is a partition in the queue.
+type queuedWait struct {
+	p      *partition.State
+	claim  waitroom.Claim
+	ticket int64 // from when it joined, or its latest turn ended
+	yields bool  // that turn has ended during its current read-ahead
+}
+
+// rank puts the partitions first that have the most to lose.
+func (w *queuedWait) rank() int64 {
+	if w.claim.ReadsAhead && !w.yields {
+		return math.MinInt64 + w.ticket
+	}
+	return w.ticket
+}
+
+func (t *markerTurns) join(p *partition.State) {
+	t.joinMu.Lock()
+	defer t.joinMu.Unlock()
+	t.joined = append(t.joined, p)
+}
+
+func (t *markerTurns) takeJoined() []*partition.State {
+	t.joinMu.Lock()
+	defer t.joinMu.Unlock()
+	joined := t.joined
+	t.joined = nil
+	return joined
+}
+
+// leave frees the consumer's place in the process's queue.
+func (t *markerTurns) leave() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.member != nil {
+		t.member.Leave()
+	}
+}
+
+// assignTurns precedes each plan. It returns the time after which a partition without a turn may get one unannounced.
+func (c *Consumer) assignTurns(now time.Time) (recheck time.Duration) {
+	t := &c.markerTurns
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	wasEmpty := len(t.queue) == 0
+	queued, released, repaid := t.collectLocked(now)
+	if wasEmpty && len(t.queue) > 0 && t.queue[0].p.HasBeenLive() {
+		t.busySince = now
+	}
+
+	room, pooled := c.budget.WaitRoom(queued, released)
+	room.Starving = c.starves(now, t.busySince) && slices.ContainsFunc(t.claims, func(c waitroom.Claim) bool { return c.Demand != waitroom.None })
+	c.env.Starving.Store(room.Starving)
+	grants, wanted := waitroom.Assign(t.claims, room)
+	recheck = turnRecheck
+	if t.member != nil && !c.askPoolLocked(grants, waitroom.Request{Wanted: wanted, Now: now}, pooled, repaid) {
+		recheck = waitroom.Recheck
+	}
+
+	crowded := false
+	for i, w := range t.queue {
+		crowded = crowded || (!grants[i].Turn && t.claims[i].Demand != waitroom.None)
+		if f := c.fetcher(w.p.Grant(grants[i])); f != nil {
+			f.Wakeup()
+		}
+	}
+	c.env.Crowded.Store(crowded)
+	return recheck
+}
+
+// collectLocked updates the queue and its claims. It returns their sums, and whether a turn has ended.
+func (t *markerTurns) collectLocked(now time.Time) (queued, released int64, repaid bool) {
+	for _, p := range t.takeJoined() {
+		t.queue = append(t.queue, queuedWait{p: p, ticket: t.nextTicket()})
+	}
+	staying := t.queue[:0]
+	for _, w := range t.queue {
+		claim, stays := w.p.Claim(now)
+		if !stays {
+			continue
+		}
+		w.claim = claim.Claim
+		switch {
+		case claim.Repaid:
+			w.ticket = t.nextTicket()
+			w.yields = claim.ReadsAhead
+			repaid = true
+		case !claim.ReadsAhead:
+			w.yields = false
+		}
+		queued += claim.Queued
+		released += claim.Released
+		staying = append(staying, w)
+	}
+	clear(t.queue[len(staying):])
+	t.queue = staying
+
+	slices.SortFunc(t.queue, func(a, b queuedWait) int { return cmp.Compare(a.rank(), b.rank()) })
+	t.claims = t.claims[:0]
+	for i := range t.queue {
+		t.claims = append(t.claims, t.queue[i].claim)
+	}
+	return queued, released, repaid
+}
+
+func (t *markerTurns) nextTicket() int64 {
+	t.tickets++
+	return t.tickets
+}
+
+// starves returns waitroom.Room.Starving. Without a limit, the first wait could keep the link for any time.
+func (c *Consumer) starves(now, busySince time.Time) bool {
+	since := later(later(c.activity.lastDelivery(), busySince), c.monitor.Start)
+	return c.env.LimitsWaits() && now.Sub(since) >= starvingAfter && c.budget.Buffered() == 0
+}
+
+// askPoolLocked withdraws the turns, and returns false, if other consumers of the process go first.
+func (c *Consumer) askPoolLocked(grants []waitroom.Grant, r waitroom.Request, pooled int64, repaid bool) bool {
+	t := &c.markerTurns
+	first := -1
+	for i, claim := range t.claims {
+		r.Held += claim.Held
+		if first < 0 && claim.Demand == waitroom.Turn && grants[i].Turn {
+			first = i
+		}
+	}
+	if first < 0 || repaid {
+		t.member.Leave()
+	}
+	if first < 0 {
+		return true
+	}
+
+	r.Held = max(0, r.Held-fetchbuf.OwnUndecidedBytes)
+	r.Cramped = grants[first].Skims && pooled < t.claims[first].Step
+	r.RoundTrip = c.monitor.RoundTrip()
+	turn, drops := t.member.Ask(r)
+	for i := range grants {
+		if !turn && t.claims[i].Demand == waitroom.Turn {
+			grants[i] = waitroom.Grant{Drops: drops}
+		}
+	}
+	return turn
+}
