@@ -112,6 +112,12 @@ func (c *Consumer) dispatch(p *partition.State, ev *partition.Events) {
 	if ev.Waits {
 		c.timeWait(p)
 	}
+	if ev.Queues {
+		c.markerTurns.join(p)
+	}
+	if ev.WantsSlot {
+		c.freeFetchSlot()
+	}
 	if ev.CommitStart {
 		c.group.committer.wakeup()
 	}

@@ -40,37 +40,19 @@ func (f *fetcher) planActive(snap *fetchsched.Snapshot, scope fetchsched.Scope) 
 		f.planTargets = nil
 	}
 	f.planTargets = slices.Grow(f.planTargets[:0], len(f.planParts))
-	if f.c.budget.Undecided() > 0 {
-		f.assignTurns(snap.PartitionBytes)
-	}
 	empty := f.schedule.NewPlan(scope, len(f.parked.byKey) > 0)
 	if empty.Focused() {
-		f.planParts = longestWaits(f.planParts, (*partition.State).StalledSince)
+		f.planParts = longestWaits(f.planParts)
 	}
 	return f.offerActive(snap.Now, empty)
 }
 
-// If many waits grew in step, they would use up the room together, and each would download the rest of its transaction
-// twice. So a request may fill only a part of the room that is left, and the longest waits get that.
-const (
-	turnShare = 4 // the part is a quarter
-	minTurns  = 4 // with fewer, the round trips would cost more than the second download
-)
-
-// assignTurns leaves the fetch order as it is, because a partition that stayed in front could fill every response.
-func (f *fetcher) assignTurns(partitionBytes int64) {
-	turns := max(minTurns, int(f.c.budget.UndecidedRoom(false)/turnShare/partitionBytes))
-	for i, p := range longestWaits(f.planParts, (*partition.State).GrowingSince) {
-		p.SetTurn(i < turns)
-	}
-}
-
-// longestWaits returns the partitions whose time is not zero, with the earliest first. In the fetch order, one whose
+// longestWaits returns the stalled partitions, with the longest wait first. In the fetch order, one whose
 // marker has just come could precede those that have had no turn.
-func longestWaits(parts []*partition.State, timeOf func(*partition.State) time.Time) (waiting []*partition.State) {
+func longestWaits(parts []*partition.State) (waiting []*partition.State) {
 	since := make(map[*partition.State]time.Time)
 	for _, p := range parts {
-		if at := timeOf(p); !at.IsZero() {
+		if at := p.StalledSince(); !at.IsZero() {
 			since[p] = at
 			waiting = append(waiting, p)
 		}

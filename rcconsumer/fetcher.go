@@ -49,6 +49,8 @@ type fetcher struct {
 	// suspectAt is when that Fetch is so late that the broker may hang. patience sets its distance from dueAt.
 	suspectAt time.Time
 	patience  broker.Patience
+	// throttledUntil is the end of the latest response's throttle time.
+	throttledUntil time.Time
 	// lateTimer calls checkLeader while a Fetch is in flight. It is nil before the first.
 	lateTimer *time.Timer
 
@@ -125,6 +127,23 @@ func (f *fetcher) Failing() bool { return f.failures.Load().Active() }
 // OutOfRoom implements partition.Fetcher.
 func (f *fetcher) OutOfRoom() bool { return f.outOfRoom.Load() }
 
+// Link implements partition.Fetcher.
+func (f *fetcher) Link(now time.Time) partition.Link {
+	if f.Failing() {
+		return partition.LinkDown
+	}
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	switch {
+	case now.Before(f.throttledUntil):
+		return partition.LinkThrottled
+	case !f.sentAt.IsZero() && now.After(f.suspectAt):
+		return partition.LinkLate
+	default:
+		return partition.LinkUp
+	}
+}
+
 func (f *fetcher) hasPartitions() bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -162,6 +181,7 @@ func (f *fetcher) run(ctx context.Context) {
 	defer f.closeSession()
 	defer f.c.budget.Withdraw(f.wake)
 	defer f.ahead.Stop()
+	defer f.c.markerTurns.leave()
 	for ctx.Err() == nil {
 		// This step sees every earlier change. A wakeup left from the budget's queue would
 		// queue the fetcher again, and idle fetchers would wake each other without end.
@@ -173,6 +193,7 @@ func (f *fetcher) run(ctx context.Context) {
 // step sends one Fetch if the schedule allows it. Package fetchsched has all rules.
 func (f *fetcher) step(ctx context.Context) fetchsched.Wait {
 	snap := f.snapshot(time.Now())
+	snap.TurnRecheck = f.c.assignTurns(snap.Now)
 	snap.BorrowedBytes = f.loan.borrow(f.c.cfg.aheadPool, f.schedule.WantedPrefetch(&snap))
 	defer f.loan.repay()
 	f.schedule.Observe(snap)
@@ -364,6 +385,10 @@ func (f *fetcher) receive(r *fetchplan.Response, result *fetchsched.Result) erro
 	f.failures.Reset()
 	f.ahead.StartIfEarned()
 	result.Outcome = fetchsched.Handled
+	f.c.env.Downloaded.Add(int64(r.Info.TotalBytes))
+	if member := f.c.markerTurns.member; member != nil && r.Info.TotalBytes > fetchsched.FewBytes {
+		member.Received(result.EndedAt.Sub(result.SentAt), result.Awaited > 0)
+	}
 	samples := f.handleResponse(r, result)
 	if result.Buffered {
 		f.pacer.received(r.Info.Lease, r.Plan.HasBacklog())
@@ -522,6 +547,11 @@ func (f *fetcher) checkLeader() {
 // handleThrottle logs a long throttle time (KIP-219). At a follower, a very long one moves the
 // partitions back to their leaders.
 func (f *fetcher) handleThrottle(d time.Duration) {
+	if d > 0 {
+		f.mu.Lock()
+		f.throttledUntil = time.Now().Add(d)
+		f.mu.Unlock()
+	}
 	if d >= minLoggedThrottle {
 		f.c.report.log(kgo.LogLevelInfo, "broker is throttling fetches", "broker", f.id, "throttle", d)
 	}

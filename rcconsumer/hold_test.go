@@ -210,7 +210,9 @@ func TestRandomLogsWithStatedOutcomes(t *testing.T) {
 	coverage := testseed.NewCoverage(t, map[string]int{passes: 10})
 	for i, seed := range testseed.Series(t, cmp.Or(*replicaCases, kafkatest.ByTier[uint64](60, 200, 1000))) {
 		t.Run(fmt.Sprint(i), func(t *testing.T) {
-			l, c := drawFaultyLog(rand.New(rand.NewPCG(seed, 5))), coverage.NewCase()
+			faulty, c := drawFaultyCase(rand.New(rand.NewPCG(seed, 5))), coverage.NewCase()
+			faulty.logs = faulty.logs[:1]
+			l := faulty.logs[0]
 			var entries []string
 			for _, txn := range l.txns {
 				if txn.fault == removedMarker || txn.fault == unwrittenMarker {
@@ -223,12 +225,14 @@ func TestRandomLogsWithStatedOutcomes(t *testing.T) {
 			t.Log(l, entries)
 			t.Setenv(stated.Variable, strings.Join(entries, ","))
 
-			if !l.RefusesLookAheads { // the LSO never moves
-				got := l.read(t, requireMarkers)
+			if !faulty.RefusesLookAheads { // the LSO never moves
+				reads, _ := faulty.read(t, requireMarkers)
+				got := reads[0]
 				require.Empty(t, got.Wrong)
 				require.True(t, !got.Held || l.has(removedMarker), "only a wrong list before a gap is undecidable")
 			}
-			got := l.read(t)
+			reads, _ := faulty.read(t)
+			got := reads[0]
 			require.False(t, got.Held)
 			if !l.has(wrongList, omittedEarly, removedMarker) {
 				require.Empty(t, got.Wrong)

@@ -27,6 +27,7 @@ type markerTurns struct {
 	// mu is held while the turns are assigned. A partition can join meanwhile, so that has a lock of its own.
 	mu      sync.Mutex
 	queue   []queuedWait
+	pace    waitroom.Pace
 	tickets int64            // issued so far
 	claims  []waitroom.Claim // scratch memory
 	// busySince is when the queue last began with a partition at the end of its log. Until then, there were no records.
@@ -39,7 +40,7 @@ type markerTurns struct {
 // queuedWait is a partition in the queue.
 type queuedWait struct {
 	p      *partition.State
-	claim  waitroom.Claim
+	claim  partition.WaitClaim
 	ticket int64 // from when it joined, or its latest turn ended
 	yields bool  // that turn has ended during its current read-ahead
 }
@@ -81,8 +82,8 @@ func (c *Consumer) assignTurns(now time.Time) (recheck time.Duration) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	wasEmpty := len(t.queue) == 0
-	queued, released, repaid := t.collectLocked(now)
-	if wasEmpty && len(t.queue) > 0 && t.queue[0].p.HasBeenLive() {
+	queued, released, repaid := t.collectLocked(now, t.pace.Slow(now, c.budget.Starved()))
+	if wasEmpty && len(t.queue) > 0 && t.queue[0].claim.HasTailed {
 		t.busySince = now
 	}
 
@@ -95,19 +96,16 @@ func (c *Consumer) assignTurns(now time.Time) (recheck time.Duration) {
 		recheck = waitroom.Recheck
 	}
 
-	crowded := false
 	for i, w := range t.queue {
-		crowded = crowded || (!grants[i].Turn && t.claims[i].Demand != waitroom.None)
 		if f := c.fetcher(w.p.Grant(grants[i])); f != nil {
 			f.Wakeup()
 		}
 	}
-	c.env.Crowded.Store(crowded)
 	return recheck
 }
 
 // collectLocked updates the queue and its claims. It returns their sums, and whether a turn has ended.
-func (t *markerTurns) collectLocked(now time.Time) (queued, released int64, repaid bool) {
+func (t *markerTurns) collectLocked(now time.Time, slow bool) (queued, released int64, repaid bool) {
 	for _, p := range t.takeJoined() {
 		t.queue = append(t.queue, queuedWait{p: p, ticket: t.nextTicket()})
 	}
@@ -117,7 +115,10 @@ func (t *markerTurns) collectLocked(now time.Time) (queued, released int64, repa
 		if !stays {
 			continue
 		}
-		w.claim = claim.Claim
+		w.claim = claim
+		if slow && claim.Demand == waitroom.Turn {
+			w.claim.Demand = waitroom.Link
+		}
 		switch {
 		case claim.Repaid:
 			w.ticket = t.nextTicket()
@@ -136,7 +137,7 @@ func (t *markerTurns) collectLocked(now time.Time) (queued, released int64, repa
 	slices.SortFunc(t.queue, func(a, b queuedWait) int { return cmp.Compare(a.rank(), b.rank()) })
 	t.claims = t.claims[:0]
 	for i := range t.queue {
-		t.claims = append(t.claims, t.queue[i].claim)
+		t.claims = append(t.claims, t.queue[i].claim.Claim)
 	}
 	return queued, released, repaid
 }
@@ -149,7 +150,7 @@ func (t *markerTurns) nextTicket() int64 {
 // starves returns waitroom.Room.Starving. Without a limit, the first wait could keep the link for any time.
 func (c *Consumer) starves(now, busySince time.Time) bool {
 	since := later(later(c.activity.lastDelivery(), busySince), c.monitor.Start)
-	return c.env.LimitsWaits() && now.Sub(since) >= starvingAfter && c.budget.Buffered() == 0
+	return c.env.LimitsWaits() && now.Sub(since) >= starvingAfter && (c.budget.Buffered() == 0 || c.budget.InDemand())
 }
 
 // askPoolLocked withdraws the turns, and returns false, if other consumers of the process go first.
@@ -171,6 +172,7 @@ func (c *Consumer) askPoolLocked(grants []waitroom.Grant, r waitroom.Request, po
 
 	r.Held = max(0, r.Held-fetchbuf.OwnUndecidedBytes)
 	r.Cramped = grants[first].Skims && pooled < t.claims[first].Step
+	r.Released = c.cfg.waitPool.Released()
 	r.RoundTrip = c.monitor.RoundTrip()
 	turn, drops := t.member.Ask(r)
 	for i := range grants {

@@ -182,36 +182,6 @@ func TestCopiesGiveWayToAWait(t *testing.T) {
 	})
 }
 
-// All 12 transactions together do not fit the room. Partition 12 is live.
-func TestWaitsTakeTurnsAtTheRoom(t *testing.T) {
-	inBothModes(t, 13, func(t *testing.T, env *rctest.Env, mode kgo.Opt) {
-		log := longTxn(80, 10_000, batchtest.Commit)
-		for p := range int32(12) {
-			env.Stub(p, log...)
-		}
-		env.Stub(12)
-		c := env.Consumer(rctest.FirstPartitions(13), mode, rcconsumer.BufferBytes(12<<20), kgo.FetchMaxPartitionBytes(100_000))
-		rctest.Read(t, c, 12*81)
-		require.Less(t, download(env, 12*len(log.Bytes())), 1.05)
-		require.Less(t, env.Elapsed(), time.Second)
-	})
-}
-
-// The turns take longer than pass.MaxWaitTime. No list has the aborted transactions.
-func TestWaitForATurnDoesNotCount(t *testing.T) {
-	const partitions = 40
-	rctest.WithEnv(t, 1, partitions, func(t *testing.T, env *rctest.Env) {
-		log := longTxn(20, 10_000, batchtest.Abort)
-		for p := range int32(partitions) {
-			env.Stub(p, log...)
-		}
-		env.Update(func() { env.FetchDelay = 300 * time.Millisecond })
-		c := env.Consumer(rctest.FirstPartitions(partitions), rcconsumer.BufferBytes(4<<20), kgo.FetchMaxPartitionBytes(50_000), rcconsumer.ReplicaFetchBytes(50_000))
-		require.Equal(t, slices.Repeat([]int64{21}, partitions), rctest.ReadOffsets(t, c, partitions))
-		require.Greater(t, env.Elapsed(), pass.MaxWaitTime)
-	})
-}
-
 func TestFailingPartitionsKeepNoTurn(t *testing.T) {
 	const partitions, failing = 10, 5
 	inBothModes(t, partitions, func(t *testing.T, env *rctest.Env, mode kgo.Opt) {

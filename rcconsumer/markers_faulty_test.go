@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"slices"
+	"sync"
 	"testing"
 	"time"
 
@@ -13,262 +14,324 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"example.com/readcommitted/internal/pass"
 	"example.com/readcommitted/internal/testkit/batchtest"
 	"example.com/readcommitted/internal/testkit/kafkatest"
+	"example.com/readcommitted/internal/testkit/testnet"
 	"example.com/readcommitted/internal/testkit/testseed"
 	"example.com/readcommitted/rcconsumer"
 	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
 
-// txnFault is what a replica gets wrong about a transaction.
-type txnFault uint8
-
-const (
-	intactTxn     txnFault = iota
-	wrongList              // every list omits its abort, or names its commit
-	omittedEarly           // the lists of its first offsets omit its abort
-	removedMarker          // a gap has taken the marker's place
-	unwrittenMarker
-)
-
-type faultyTxn struct {
-	producer, first, marker int64
-	epoch                   int16
-	aborted                 bool
-	fault                   txnFault
-	offsets                 []int64
-}
-
-// faultyLog is a replica with overlapping transactions, and the conditions under which it is read.
-type faultyLog struct {
-	log       batchtest.Log
-	txns      []*faultyTxn
-	committed []int64 // in order
+// faultyCase is a topic whose first partitions have faulty logs, and the conditions under which a group reads it.
+type faultyCase struct {
+	logs []*faultyLog
 	readConditions
 }
 
 type readConditions struct {
-	Start              int64
-	LSOs               []int64 // each lasts until the consumer has caught up
-	MaxBatches         int
+	Brokers, Backlogs  int           // the latter are further partitions, without transactions
+	BatchBytes         int           // of the transactions
+	MaxBatches         int           // of a response for a faulty log
 	Delay              time.Duration // of each response
+	Bandwidth          int
+	Rebalances         []time.Duration // the times of those during the read; more follow it
 	ReplicaFetchBytes  int32
 	RefusesLookAheads  bool
 	LittleRoom, Faulty bool
 }
 
-func drawFaultyLog(r *rand.Rand) *faultyLog {
-	l := &faultyLog{readConditions: readConditions{
-		MaxBatches: pick(r, 1, 2, 5, 0), Delay: pick(r, time.Millisecond, time.Millisecond, 400*time.Millisecond, 2*time.Second),
-		ReplicaFetchBytes: pick[int32](r, 1, 500, 1<<20), RefusesLookAheads: r.IntN(4) == 0, LittleRoom: r.IntN(4) == 0, Faulty: r.IntN(5) > 0,
+const (
+	faultyPartitionBytes = 20_000
+	// laterRebalances are enough for a wait of a second to add up to the limit.
+	laterRebalances = 6
+)
+
+func drawFaultyCase(r *rand.Rand) *faultyCase {
+	c := &faultyCase{readConditions: readConditions{
+		Brokers: pick(r, 1, 1, 3), BatchBytes: 10, MaxBatches: pick(r, 1, 2, 5, 0),
+		Delay:             pick(r, time.Millisecond, time.Millisecond, time.Millisecond, 20*time.Millisecond, 100*time.Millisecond, time.Second),
+		ReplicaFetchBytes: pick[int32](r, 1, 500, 1<<20), RefusesLookAheads: r.IntN(5) == 0, Faulty: r.IntN(5) > 0,
 	}}
-	faults := []txnFault{intactTxn, intactTxn, intactTxn}
-	for l.Faulty && (len(faults) == 3 || r.IntN(3) == 0) {
-		faults = append(faults, pick(r, wrongList, omittedEarly, removedMarker, unwrittenMarker))
+	switch r.IntN(6) {
+	case 0:
+		c.LittleRoom = true
+		c.BatchBytes = 600_000 // one fits
+	case 1, 2, 3:
+		c.BatchBytes = 5000
+		c.Bandwidth = pick(r, 30_000, 100_000, 200_000)
+		c.Backlogs = pick(r, 0, 4, 12)
 	}
-	size := 10
-	if l.LittleRoom { // for one such batch
-		size = 600_000
+	for range pick(r, 0, 0, 1, 3) {
+		c.Rebalances = append(c.Rebalances, time.Duration(r.Int64N(int64(pick(r, 50*time.Millisecond, 5*time.Second)))))
 	}
-
-	producers, length, batches, bumps := 1+r.Int64N(3), 2+r.IntN(8), 10+r.IntN(30), r.IntN(2) == 0
-	open, epochs, offset := map[int64]*faultyTxn{}, map[int64]int16{}, int64(0)
-	for len(l.log) < batches || len(open) > 0 {
-		id := r.Int64N(producers)
-		switch t := open[id]; {
-		case t != nil && (r.IntN(length) == 0 || len(l.log) >= batches):
-			delete(open, id)
-			if bumps || t.fault == unwrittenMarker {
-				epochs[id]++
-			}
-			offset += l.end(t, offset, epochs[id])
-		case len(l.log) >= batches:
-		case r.IntN(8) == 0:
-			l.log = append(l.log, batchtest.Data(offset, offset))
-			l.committed = append(l.committed, offset)
-			offset++
-		default:
-			if t == nil {
-				t = &faultyTxn{producer: id, first: offset, epoch: epochs[id], aborted: r.IntN(2) == 0, fault: pick(r, faults...)}
-				open[id] = t
-				l.txns = append(l.txns, t)
-			}
-			l.log = append(l.log, batchtest.Data(offset, offset).Txn(id).Epoch(t.epoch).Size(size))
-			t.offsets = append(t.offsets, offset)
-			offset++
-		}
+	slices.Sort(c.Rebalances)
+	for range pick(r, 1, 1, 2, 4) {
+		c.logs = append(c.logs, drawFaultyLog(r, c.Faulty, c.BatchBytes))
 	}
-	l.log = append(l.log, batchtest.Data(offset, offset))
-	l.committed = append(l.committed, offset)
-	slices.Sort(l.committed)
-
-	for _, t := range l.txns {
-		if t.first > 0 && r.IntN(4) == 0 {
-			l.LSOs = append(l.LSOs, t.first)
-		}
-	}
-	l.LSOs = append(l.LSOs, offset+1)
-	l.Start = r.Int64N(2) * r.Int64N(l.LSOs[0])
-	return l
+	return c
 }
 
-// end ends a transaction, and returns the offsets that this has taken.
-func (l *faultyLog) end(t *faultyTxn, offset int64, epoch int16) int64 {
-	t.marker = offset
-	marker := batchtest.Abort(offset, t.producer)
-	if !t.aborted {
-		marker = batchtest.Commit(offset, t.producer)
-		l.committed = append(l.committed, t.offsets...)
-	}
-	switch t.fault {
-	case unwrittenMarker:
-		return 0
-	case removedMarker:
-	default:
-		l.log = append(l.log, marker.Epoch(epoch))
-	}
-	return 1
-}
-
-func (l *faultyLog) String() string {
-	text := fmt.Sprintf("%+v", l.readConditions)
-	for _, t := range l.txns {
-		text += fmt.Sprintf("\n%+v", *t)
-	}
-	return text
-}
-
-// list returns the aborted transactions for a response from an offset on.
-func (l *faultyLog) list(offset int64) (list []kmsg.FetchResponseTopicPartitionAbortedTransaction) {
-	for _, t := range l.txns {
-		listed := t.aborted != (t.fault == wrongList)
-		switch {
-		case t.fault == unwrittenMarker, t.fault == omittedEarly && offset < t.first+2:
-		case listed && t.marker >= offset:
-			list = append(list, batchtest.Aborted(t.producer, t.first)...)
-		}
-	}
-	return list
-}
-
-// misjudgedByAnyList returns the records that the Java client's rule gets wrong for some fetch offset.
-func (l *faultyLog) misjudgedByAnyList() (wrong []int64) {
-	for _, t := range l.txns {
-		for _, offset := range t.offsets {
-			for from := l.Start; from <= offset; from++ {
-				if l.drops(from, t.producer, offset) != t.aborted {
-					wrong = append(wrong, offset)
-					break
-				}
-			}
-		}
-	}
-	return wrong
-}
-
-// drops reports whether a response from an offset on lists a producer's record, with no abort marker in between.
-func (l *faultyLog) drops(from, producer, offset int64) bool {
-	return slices.ContainsFunc(l.list(from), func(a kmsg.FetchResponseTopicPartitionAbortedTransaction) bool {
-		return a.ProducerID == producer && a.FirstOffset <= offset && !slices.ContainsFunc(l.txns, func(t *faultyTxn) bool {
-			hasMarker := t.fault != removedMarker && t.fault != unwrittenMarker
-			return t.producer == producer && t.aborted && hasMarker && max(from, a.FirstOffset) <= t.marker && t.marker < offset
-		})
-	})
-}
-
-// faultyRead is the result of a read of a faultyLog.
+// faultyRead is the result for one faultyLog.
 type faultyRead struct {
-	Wrong        []int64 // the offsets that have leaked or were skipped
-	Warned, Held bool
-	Took         time.Duration
+	Returned []int64
+	Next     int64
+	Wrong    []int64 // the offsets that have leaked or were skipped
+	Held     bool
+	// Interrupted has the position at each rebalance before a hold.
+	Interrupted []int64
+
+	stub *rctest.StubPartition
+	lsos []int64 // those that it has yet to reach
 }
 
-func (l *faultyLog) read(t *testing.T, opts ...kgo.Opt) (result faultyRead) {
-	rctest.WithSerialEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
-		stub := env.Stub(0, l.log...)
-		env.Update(func() {
-			stub.LSO = l.LSOs[0]
-			stub.MaxBatches = l.MaxBatches
-			env.FetchDelay = l.Delay
-			stub.Distort = func(pf rctest.PartitionFetch, serve rctest.Serve) *kmsg.FetchResponseTopicPartition {
-				p := serve(pf.Offset)
-				if pf.Isolation == 1 {
-					p.AbortedTransactions = l.list(pf.Offset)
-				} else if l.RefusesLookAheads {
-					p = rctest.ErrorPartition(kerr.PolicyViolation)
-				}
-				return p
-			}
-		})
-		env.EnableCompaction()
-		var warnings rctest.WarningLog
-		opts = append(opts, rctest.StartAt(l.Start), kgo.WithLogger(&warnings), rcconsumer.ReplicaFetchBytes(l.ReplicaFetchBytes))
-		if l.LittleRoom {
-			opts = append(opts, rcconsumer.BufferBytes(1))
-		}
-		c := env.Consumer(opts...)
+// faultyReader reads a faultyCase.
+type faultyReader struct {
+	*faultyCase
+	t        *testing.T
+	env      *rctest.Env
+	consumer *rcconsumer.Consumer
 
-		var got []int64
-		for lsos := l.LSOs; len(lsos) > 0 && !result.Held; {
-			env.UpdateOffsets(func() { stub.LSO = lsos[0] })
-			require.Less(t, env.Elapsed(), 30*time.Minute, "stalled after %v", got)
-			fetches := rctest.Poll(c, 100*time.Millisecond)
-			got = append(got, rctest.Offsets(fetches)...)
-			if err := fetches.Err(); err != nil && !rctest.TimedOut(fetches) {
-				require.ErrorAs(t, err, new(*rcconsumer.AnomalyError))
-				result.Held = true
-			}
-			if pos := rctest.Position(c); pos.CaughtUp() && pos.LastStableOffset >= lsos[0] {
-				lsos = lsos[1:]
-			}
+	mu       sync.Mutex // guards reads against the group's goroutine
+	reads    []*faultyRead
+	assigned int // the number of assignments
+}
+
+func (c *faultyCase) read(t *testing.T, opts ...kgo.Opt) (reads []*faultyRead, warned bool) {
+	rctest.WithSerialEnv(t, c.Brokers, int32(len(c.logs)+c.Backlogs), func(t *testing.T, env *rctest.Env) {
+		r := &faultyReader{faultyCase: c, t: t, env: env}
+		var warnings rctest.WarningLog
+		r.start(append(opts, kgo.WithLogger(&warnings)))
+		for _, at := range c.Rebalances {
+			r.pollUntil(func() bool { return env.Elapsed() >= at })
+			r.rebalance()
 		}
-		require.IsIncreasing(t, got)
-		result.Took = env.Elapsed()
+		r.pollUntil(r.done)
+		for i := 0; i < laterRebalances && slices.ContainsFunc(r.reads, func(read *faultyRead) bool { return read.Held }); i++ {
+			r.rebalance()
+			r.pollUntil(r.done)
+		}
 		env.Sleep(time.Second) // a poll can precede the warning
 
-		for offset := l.Start; offset < rctest.Position(c).Next; offset++ {
-			if slices.Contains(got, offset) != slices.Contains(l.committed, offset) {
-				result.Wrong = append(result.Wrong, offset)
+		for p, read := range r.reads {
+			require.IsIncreasing(t, read.Returned)
+			for offset := c.logs[p].start; offset < read.Next; offset++ {
+				if slices.Contains(read.Returned, offset) != slices.Contains(c.logs[p].committed, offset) {
+					read.Wrong = append(read.Wrong, offset)
+				}
 			}
 		}
-		result.Warned = len(warnings.Lines()) > 0
+		reads = r.reads
+		warned = len(warnings.Lines()) > 0
 	})
-	return result
+	return reads, warned
 }
 
-// has reports whether any transaction has one of the faults.
-func (l *faultyLog) has(faults ...txnFault) bool {
-	return slices.ContainsFunc(l.txns, func(t *faultyTxn) bool { return slices.Contains(faults, t.fault) })
+func (r *faultyReader) start(opts []kgo.Opt) {
+	for p, l := range r.logs {
+		r.reads = append(r.reads, &faultyRead{Next: l.start, lsos: l.lsos, stub: r.serve(int32(p), l)})
+	}
+	for i := range r.Backlogs {
+		r.env.Stub(int32(len(r.logs)+i), rctest.BatchesOf(20, 1, faultyPartitionBytes/2-100, batchtest.None)...)
+	}
+	r.env.Update(func() { r.env.FetchDelay = r.Delay })
+	r.env.EnableCompaction()
+	link := r.env.NewLink()
+	link.SetShape(testnet.Shape{Bandwidth: r.Bandwidth})
+
+	opts = append(opts, link.Option(), rcconsumer.ReplicaFetchBytes(r.ReplicaFetchBytes), kgo.FetchMaxPartitionBytes(faultyPartitionBytes),
+		kgo.Balancers(kgo.RangeBalancer()), rctest.ManualCommit, rctest.AdjustOffsets(r.resume))
+	if r.LittleRoom {
+		opts = append(opts, rcconsumer.BufferBytes(1))
+	}
+	r.consumer = r.env.Consumer(rctest.InGroup(opts...)...)
 }
 
-// The control trusts each list. The default is wrong about no other record, and is never silently wrong where the
-// control warns. Within its limits, it is exact if the log has all markers.
+func (r *faultyReader) serve(partition int32, l *faultyLog) *rctest.StubPartition {
+	stub := r.env.Stub(partition, l.log...)
+	r.env.Update(func() {
+		stub.LSO = l.lsos[0]
+		stub.MaxBatches = r.MaxBatches
+		stub.Distort = func(pf rctest.PartitionFetch, serve rctest.Serve) *kmsg.FetchResponseTopicPartition {
+			p := serve(pf.Offset)
+			if pf.Isolation == 1 {
+				p.AbortedTransactions = l.list(pf.Offset)
+			} else if r.RefusesLookAheads {
+				p = rctest.ErrorPartition(kerr.PolicyViolation)
+			}
+			return p
+		}
+	})
+	return stub
+}
+
+// resume starts an assignment after the returned records.
+func (r *faultyReader) resume(offsets map[string]map[int32]kgo.Offset) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.assigned++
+	for p, read := range r.reads {
+		offsets[rctest.Topic][int32(p)] = rctest.Exactly(read.Next)
+	}
+}
+
+// rebalance returns once the next assignment has begun. No poll runs meanwhile, so Next is current.
+func (r *faultyReader) rebalance() {
+	assignments := func() int {
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		return r.assigned
+	}
+	rctest.Eventually(r.t, "the first assignment", func() bool { return assignments() > 0 })
+	before := assignments()
+	for _, read := range r.reads {
+		if !read.Held {
+			read.Interrupted = append(read.Interrupted, read.Next)
+		}
+	}
+	r.consumer.ForceRebalance()
+	rctest.Eventually(r.t, "the next assignment", func() bool { return assignments() > before })
+}
+
+func (r *faultyReader) pollUntil(done func() bool) {
+	for !done() {
+		require.Less(r.t, r.env.Elapsed(), time.Hour, "stalled")
+		fetches := rctest.Poll(r.consumer, 100*time.Millisecond)
+		if err := fetches.Err(); err != nil && !rctest.TimedOut(fetches) {
+			require.ErrorAs(r.t, err, new(*rcconsumer.AnomalyError))
+		}
+		for record := range fetches.RecordsAll() {
+			if p := int(record.Partition); p < len(r.reads) {
+				r.reads[p].Returned = append(r.reads[p].Returned, record.Offset)
+			}
+		}
+		for p, read := range r.reads {
+			r.follow(read, r.position(p))
+		}
+	}
+}
+
+func (r *faultyReader) position(p int) rcconsumer.Position {
+	pos, _ := r.consumer.Position(rctest.Topic, int32(p))
+	return pos
+}
+
+// follow records a position, and moves the LSO once it has been reached.
+func (r *faultyReader) follow(read *faultyRead, pos rcconsumer.Position) {
+	require.False(r.t, read.Held && pos.Next > read.Next, "a later assignment has passed the hold at %d", read.Next)
+	require.False(r.t, pos.Hold != nil && pos.CaughtUp())
+	r.mu.Lock()
+	read.Next = max(read.Next, pos.Next)
+	r.mu.Unlock()
+	read.Held = read.Held || pos.Hold != nil
+	if len(read.lsos) > 0 && pos.CaughtUp() && pos.LastStableOffset >= read.lsos[0] {
+		read.lsos = read.lsos[1:]
+		if len(read.lsos) > 0 {
+			r.env.UpdateOffsets(func() { read.stub.LSO = read.lsos[0] })
+		}
+	}
+}
+
+func (r *faultyReader) done() bool {
+	for p, read := range r.reads {
+		if len(read.lsos) > 0 && r.position(p).Hold == nil {
+			return false
+		}
+	}
+	return true
+}
+
+// mayReachLimit reports whether the wait of t can reach a limit on its own. Other partitions are no reason.
+func (c *faultyCase) mayReachLimit(l *faultyLog, t *faultyTxn, read *faultyRead) bool {
+	first, end := max(l.start, l.beginningOf(t)), l.endOf(t)
+	beyondLSO := slices.ContainsFunc(l.lsos, func(lso int64) bool { return first < lso && lso <= end })
+	bytes := int(end-first+1) * (c.BatchBytes + 100)
+	switch {
+	case end < 0, beyondLSO && c.RefusesLookAheads:
+		return true
+	case l.mayBeListed(t) && (bytes >= int(c.ReplicaFetchBytes) || c.RefusesLookAheads): // the shorter limit
+		return true
+	}
+
+	// A response may follow an empty one at the other isolation level.
+	perResponse := max(1, min(cmp.Or(c.MaxBatches, len(l.log)), faultyPartitionBytes/(c.BatchBytes+100)))
+	own := 2 * c.Delay * time.Duration(1+int(end-first)/perResponse)
+	if c.Bandwidth > 0 {
+		own += time.Duration(bytes+faultyPartitionBytes) * time.Second / time.Duration(c.Bandwidth)
+	}
+	if beyondLSO {
+		own += 200*time.Millisecond + 2*c.Delay
+	}
+	reads := 1 // the time of an interrupted read carries over
+	for _, at := range read.Interrupted {
+		if at <= t.offsets[len(t.offsets)-1] {
+			reads++
+		}
+	}
+	return own*time.Duration(reads) >= pass.MaxWaitTime
+}
+
+// The invariants that apply only to some cases.
+const (
+	correctsList    = "a marker corrects a list"
+	correctsSlowly  = "it does so beside backlogs on a slow link"
+	holdsPartition  = "an unwritten marker must hold its partition"
+	waivesExactness = "a wrong list decides at a limit"
+)
+
+// check requires the result that the log shows, for each transaction whose wait reaches no limit.
+func (c *faultyCase) check(t *testing.T, l *faultyLog, read *faultyRead, coverage *testseed.Case) {
+	misjudged := l.misjudgedByAnyList()
+	require.Subset(t, misjudged, read.Wrong)
+	require.True(t, l.has(unwrittenMarker) || !read.Held)
+
+	for _, txn := range l.txns {
+		last, end := txn.offsets[len(txn.offsets)-1], l.endOf(txn)
+		if last < l.start || txn.fault == removedMarker {
+			continue
+		}
+		if c.mayReachLimit(l, txn, read) {
+			coverage.Applies(waivesExactness, slices.ContainsFunc(txn.offsets, func(o int64) bool { return slices.Contains(read.Wrong, o) }))
+			continue
+		}
+		for _, offset := range txn.offsets {
+			switch {
+			case offset < l.start:
+			case txn.fault == unwrittenMarker:
+				if coverage.Applies(holdsPartition, !l.hasGap(last, end)) {
+					require.True(t, read.Held && read.Next <= offset, "offset %d is not held", offset)
+				}
+			case !l.hasGap(offset, end): // otherwise the marker may be that of a later transaction
+				require.NotContains(t, read.Wrong, offset)
+				if coverage.Applies(correctsList, offset < read.Next && slices.Contains(misjudged, offset)) {
+					coverage.Applies(correctsSlowly, c.Backlogs > 0)
+				}
+			}
+		}
+	}
+}
+
+// The control trusts each list. The default is wrong about no record that every list gets right, and is never silently
+// wrong where the control warns.
 func TestRandomFaultyLogs(t *testing.T) {
-	const corrects, exceeds, holds = "the default corrects the list", "a wait exceeds its limit", "an unwritten marker holds the partition"
-	coverage := testseed.NewCoverage(t, map[string]int{corrects: 5, exceeds: 10, holds: 2})
+	coverage := testseed.NewCoverage(t, map[string]int{correctsList: 8, correctsSlowly: 2, holdsPartition: 4, waivesExactness: 2})
 	for i, seed := range testseed.Series(t, cmp.Or(*replicaCases, kafkatest.ByTier[uint64](100, 600, 3000))) {
 		t.Run(fmt.Sprint(i), func(t *testing.T) {
 			t.Parallel()
-			l, c := drawFaultyLog(rand.New(rand.NewPCG(seed, 4))), coverage.NewCase()
-			got, control := l.read(t), l.read(t, trustList)
-			c.Applies(corrects, len(got.Wrong) < len(control.Wrong) && !got.Held)
-			t.Logf("%v\n%+v, control %+v", l, got, control)
+			c := drawFaultyCase(rand.New(rand.NewPCG(seed, 4)))
+			t.Logf("%+v", c.readConditions)
+			reads, warned := c.read(t)
+			counted := coverage.NewCase()
+			for p, l := range c.logs {
+				t.Logf("partition %d: %v\n%+v", p, l, *reads[p])
+				c.check(t, l, reads[p], counted)
+			}
 
-			if l.MaxBatches != 1 {
-				// A list depends on where its response begins, and that differs between two reads.
-				control.Wrong = l.misjudgedByAnyList()
+			require.True(t, c.Faulty || !warned)
+			if len(c.logs) == 1 && len(c.Rebalances) == 0 && len(reads[0].Wrong) > 0 && !warned { // a rebalance hides a late marker
+				_, controlWarned := c.read(t, trustList)
+				require.False(t, controlWarned)
 			}
-			require.Subset(t, control.Wrong, got.Wrong)
-			require.True(t, got.Warned || !control.Warned || len(got.Wrong) == 0) // no list has had the copies from a look-ahead
-			require.True(t, l.Faulty || !got.Warned)
-			require.True(t, l.has(unwrittenMarker) || !got.Held)
-			if !c.Applies(exceeds, got.Took > 5*time.Second) && !l.RefusesLookAheads && !l.has(removedMarker, unwrittenMarker) {
-				// A listed transaction has the shorter limit.
-				require.Empty(t, slices.DeleteFunc(slices.Clone(got.Wrong), func(offset int64) bool {
-					return slices.Contains(l.committed, offset) && (l.ReplicaFetchBytes < 1<<20 || l.LittleRoom)
-				}))
-			}
-			c.Applies(holds, got.Held)
 		})
 	}
 }

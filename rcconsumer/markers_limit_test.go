@@ -47,6 +47,8 @@ var oneBatchFirst = rcconsumer.ReplicaFetchBytes(1)
 
 func anomalies(c *rcconsumer.Consumer, kind string) int { return int(c.Metrics().Anomalies[kind]) }
 
+func expiredWaits(c *rcconsumer.Consumer) int64 { return c.Metrics().Topics[rctest.Topic].ExpiredWaits }
+
 func lookAheads(env *rctest.Env) (n int) {
 	for _, f := range env.FetchesSince(0) {
 		if f.Req.IsolationLevel == 0 && len(f.Req.Topics) > 0 {
@@ -84,6 +86,7 @@ func TestWaitEndsAfterItsBytes(t *testing.T) {
 				require.EqualValues(t, 0, rctest.Offsets(rctest.Poll(c, time.Second))[0])
 				pollToPosition(t, c, beyond+2)
 				require.Equal(t, 1, anomalies(c, rcconsumer.AnomalyKindLeaked))
+				require.EqualValues(t, 1, expiredWaits(c))
 			})
 		})
 	}
@@ -111,6 +114,7 @@ func TestTimerEndsTheWaitAndKeepsTheRead(t *testing.T) {
 		rctest.Read(t, c, 8)
 		require.EqualValues(t, len(log.Bytes()), c.Stats()[rctest.Topic][0].FetchedBytes)
 		require.Empty(t, warnings.Lines(), "a slow transaction is no fault")
+		require.EqualValues(t, 1, expiredWaits(c))
 		require.Zero(t, c.BufferedFetchBytes())
 	})
 }
@@ -206,20 +210,6 @@ func TestBriefErrorEndsNoWait(t *testing.T) {
 	}
 }
 
-func TestIdleBrokerWithTheOnlySlotStopsNoTimer(t *testing.T) {
-	rctest.WithEnv(t, 2, 2, func(t *testing.T, env *rctest.Env) {
-		for p := range int32(2) {
-			require.NoError(t, env.MoveTopicPartition(rctest.Topic, p, p))
-		}
-		stub := env.Stub(0, longTxn(100, 100, batchtest.Commit)...)
-		env.Stub(1)
-		env.Update(func() { stub.MaxBatches = 1 })
-		c := env.Consumer(rctest.FirstPartitions(2), oneBatchFirst, kgo.MaxConcurrentFetches(1))
-		require.NotZero(t, rctest.Poll(c, time.Minute).NumRecords())
-		require.Less(t, env.Elapsed(), justAfterLimit+time.Second)
-	})
-}
-
 // Only one list has the transaction, whose marker comes after the limit.
 func TestAnyListDropsAllBatchesOfAWaitingTransaction(t *testing.T) {
 	for name, test := range map[string]struct {
@@ -278,6 +268,7 @@ func TestListedTransactionWaitsOnlyForReplicaFetchBytes(t *testing.T) {
 		r.poll(c, time.Second, 1)
 		require.Less(t, r.downloaded(), 2200_000)
 		r.finish(c)
+		require.Zero(t, expiredWaits(c), "it cannot leak")
 	})
 }
 
@@ -322,7 +313,10 @@ func TestFailedLookAheadIsNoError(t *testing.T) {
 				_, c := start(env)
 				rctest.RequireEmptyPoll(t, c, pass.MaxWaitTime)
 				require.Equal(t, []int64{0, 1, 2}, rctest.ReadOffsets(t, c, 3))
-				require.Less(t, env.Elapsed(), justAfterLimit)
+				if name != "a closed connection" { // the time does not count until the broker responds again
+					require.Less(t, env.Elapsed(), justAfterLimit)
+				}
+				require.Less(t, env.Elapsed(), 2*pass.MaxWaitTime)
 				require.Equal(t, test.refused, lookAheads(env) == 1, "%d look-aheads", lookAheads(env))
 				require.Less(t, env.FetchCount(), 30)
 				rctest.RequireEmptyPoll(t, c, 10*time.Second)

@@ -45,6 +45,9 @@ type TopicTotals struct {
 	DeliveredRecords, DeliveredBytes int64
 	AbortedRecords                   int64
 	CommitMarkers, AbortMarkers      int64 // 0 at read_uncommitted
+	// ExpiredWaits counts the transactions whose wait for a marker a limit has ended, once for each
+	// partition. Their records were returned on the word of the broker's list alone.
+	ExpiredWaits int64
 }
 
 // Metrics returns a snapshot for a metrics exporter, such as package rcprom. It

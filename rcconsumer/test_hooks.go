@@ -3,6 +3,7 @@ package rcconsumer
 import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"example.com/readcommitted/rcconsumer/internal/fetchbuf"
 	"example.com/readcommitted/rcconsumer/internal/neighbour"
 	"example.com/readcommitted/rcconsumer/internal/readahead"
 	"example.com/readcommitted/rcconsumer/internal/testhook"
@@ -31,6 +32,15 @@ func init() {
 		return option{Opt: kgo.WithHooks(), apply: func(o *ownOptions) error {
 			o.aheadPool = pool
 			o.process = process
+			return nil
+		}}
+	}
+	testhook.SeparateWaitPool = func() kgo.Opt {
+		pool := fetchbuf.NewWaitPool(processWaitBytes)
+		return option{Opt: kgo.WithHooks(), apply: func(o *ownOptions) error {
+			if o.waitPool != nil {
+				o.waitPool = pool
+			}
 			return nil
 		}}
 	}

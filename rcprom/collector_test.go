@@ -59,7 +59,8 @@ func TestHeldBackRisesAndFalls(t *testing.T) {
 			held: 0, readable: 0, gauge("position"): 12, "buffered_records": 0,
 			"records_delivered_total{" + label: 5, "records_aborted_total{" + label: 4,
 			`txn_markers_total{result="commit",` + label: 1, `txn_markers_total{result="abort",` + label: 2,
-			`anomalies_total{rule="leaked"}`: 0,
+			`marker_waits_expired_total{` + label: 0,
+			`anomalies_total{rule="leaked"}`:      0,
 		})
 		require.EqualValues(t, c.Stats()[topic][0].DeliveredBytes, got["bytes_delivered_total{"+label])
 		require.Positive(t, got["poll_last_success_timestamp_seconds"])

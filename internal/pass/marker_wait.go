@@ -121,6 +121,7 @@ type WaitConditions struct {
 	// Only for a limited wait:
 	HidesMarkers bool   // the broker may serve no markers, or remove them at any time
 	Earlier      Waited // counts towards the limit of that batch
+	Proof        Proof  // of an earlier result, even from another MarkerWait
 }
 
 // WaitResult is the effect of a response on a MarkerWait.
@@ -136,6 +137,10 @@ type WaitResult struct {
 	Undecidable *Undecidable
 	// Unconfirmed is the first batch that the lists have decided because its marker is missing, or nil.
 	Unconfirmed *Undecidable
+	// Expired counts the transactions that no list has, and whose wait has ended without their marker.
+	Expired int
+	// Proof is set if the batch at Result.Next is undecidable, or must be read again together with its end.
+	Proof Proof
 
 	reread bool // the batch at Result.Next and its marker must both be read again
 }
@@ -174,9 +179,6 @@ func (w *MarkerWait) LookAheadAt() time.Time {
 }
 
 func (w *MarkerWait) patientUntil() time.Time { return w.waiting[0].waitingSince.Add(w.in.Patience) }
-
-// Grows reports whether the wait is Stalled, and would copy the next response too. It is false for nil.
-func (w *MarkerWait) Grows() bool { return w.Stalled() && w.state == buffering }
 
 // keepsResponse reports whether the next response continues the decided or waiting batches, at read_committed.
 func (w *MarkerWait) keepsResponse() bool { return w.state == nothingWaits || w.state == buffering }
@@ -443,6 +445,9 @@ func (w *MarkerWait) settle(o *Options, res *Result) {
 // finishDecision follows decide.
 func (w *MarkerWait) finishDecision(res *Result) {
 	w.requireSecondRead(res)
+	if res.Wait.reread || res.Wait.Undecidable != nil {
+		res.Wait.Proof = Proof{From: res.Next, To: w.ledger.seen}
+	}
 	if res.Wait.reread {
 		// Any outcome may be from a deleted topic or a wrong response, and would decide the second read too.
 		w.ledger = txnLedger{}

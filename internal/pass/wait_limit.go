@@ -31,6 +31,13 @@ type Waited struct {
 	For                    time.Duration
 }
 
+// Proof has the offsets that a read needs to see how the transaction of their first batch has ended. That end is not
+// in doubt, only far, so no limit may cut a later read of them short. The zero value is none.
+type Proof struct{ From, To int64 }
+
+// Pending reports whether a read that has decided the offsets below one, and seen those below another, is on its way there.
+func (p Proof) Pending(decided, seen int64) bool { return p.From <= decided && seen < p.To }
+
 // txnWait is the wait of a transaction that was open at the end of a response. The txnLedger cannot hold this,
 // because it forgets transactions and goes back.
 type txnWait struct {

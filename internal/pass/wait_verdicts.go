@@ -107,7 +107,16 @@ func (w *MarkerWait) headWaits() bool {
 		t.reread = true
 		return false
 	}
-	return !w.limitReached(&w.head, t)
+	return w.copyReadsOn(t) || !w.limitReached(&w.head, t)
+}
+
+// copyReadsOn reports whether head is a copy from a look-ahead, and the log has more to read. No list can decide such a
+// copy, so a limit has it fetched again, with all batches after it. The time limit is not worth that.
+func (w *MarkerWait) copyReadsOn(t *txnWait) bool {
+	if len(w.waiting) == 0 || !w.waiting[0].unlisted || w.head.LastOffset < w.limit.trustedBelow || t.bytes >= MaxWaitBytes {
+		return false
+	}
+	return w.hasStableRecords(w.ledger.seen) || (w.mayLookAhead(t) && w.ledger.seen < w.in.HighWatermark)
 }
 
 func (w *MarkerWait) await(h *abortset.Batch) *txnWait {
@@ -123,6 +132,9 @@ func (w *MarkerWait) limitReached(h *abortset.Batch, t *txnWait) bool {
 		return false
 	case w.in.HidesMarkers:
 		return true
+	case w.in.Proof.Pending(h.LastOffset, w.ledger.seen):
+		// The responses of this read end at other offsets, so one may reach the byte limit just before the proof.
+		return w.limit.clock-t.began > MaxWaitTime
 	case t.named(h) && (t.bytes >= w.limit.replicaFetchBytes || !w.mayLookAhead(t)):
 		// It cannot leak. A killed producer's marker comes only at its timeout, and all later records would wait.
 		return true
@@ -187,6 +199,9 @@ func (w *MarkerWait) judgeOpen(sb *scannedBatches, i int, fresh bool, res *Resul
 	}
 	if t.unmarked && !t.decided {
 		w.warn(&Undecidable{Batch: *h, Reason: "the log ends without its marker"}, res)
+	}
+	if !t.decided && !w.in.HidesMarkers && sb.verdicts[i] != abortset.Drop && !t.named(h) {
+		res.Wait.Expired++
 	}
 	t.decided = true
 	sb.verdicts[i] = w.listVerdict(sb, i, res)

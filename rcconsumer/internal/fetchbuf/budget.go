@@ -28,9 +28,9 @@ type Budget struct {
 
 	// undecided is the bytes of batches that wait for another response. They are no part of held, because they
 	// must not keep that response from being requested. See Limit.
-	undecided atomic.Int64
-	waits     *WaitPool     // nil unless the process shares the memory for them
-	shortages atomic.Uint64 // unless waits counts them
+	undecided  atomic.Int64
+	waits      *WaitPool   // nil unless the process shares the memory for them
+	ownHistory waitHistory // unless waits has it
 
 	mu        sync.Mutex
 	reserved  int64 // bytes reserved by requests in flight
@@ -400,7 +400,7 @@ func (l *Lease) Release() {
 	b.responses -= l.slots
 	b.wakeLocked()
 	b.mu.Unlock()
-	b.waits.add(-l.waited.Load())
+	b.waits.addReleased(-l.waited.Load())
 	l.Buffer.Release()
 	l.MarkPolled()
 	if l.OnRelease != nil {

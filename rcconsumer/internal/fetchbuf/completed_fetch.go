@@ -34,7 +34,7 @@ type CompletedFetch struct {
 	Bytes    int    // record bytes of this partition in the response
 	Extended bool   // End and Bytes include later responses that had nothing to return
 	Resumed  bool   // some records of Batches[0] were returned
-	joined   bool   // Batches end a wait, and so may exceed the limit per partition
+	joined   int64  // the bytes that have waited for a marker, by which Batches may exceed the limit per partition
 
 	Chunks      []*Chunk // the decoded form of Batches[:decoded]
 	decoded     int
@@ -174,10 +174,10 @@ func (l *Lease) charge(n int64) {
 // Join marks the end of a wait, and charges the bytes that earlier responses had left undecided.
 func (cf *CompletedFetch) Join(bytes int) {
 	if cf.HasRecords() {
-		cf.joined = true
+		cf.joined += int64(bytes)
 		cf.Lease.charge(int64(bytes))
 		cf.Lease.waited.Add(int64(bytes))
-		cf.Lease.budget.waits.add(int64(bytes))
+		cf.Lease.budget.waits.addReleased(int64(bytes))
 	}
 }
 

@@ -35,7 +35,15 @@ func (q *Queue) Deliverable() bool { return len(q.fetches) > 0 && !q.fetches[0].
 
 // Joined reports whether a fetch may exceed the limit per partition.
 func (q *Queue) Joined() bool {
-	return slices.ContainsFunc(q.fetches, func(cf *CompletedFetch) bool { return cf.joined })
+	return slices.ContainsFunc(q.fetches, func(cf *CompletedFetch) bool { return cf.joined > 0 })
+}
+
+// JoinedBytes returns the bytes that have waited for a marker.
+func (q *Queue) JoinedBytes() (n int64) {
+	for _, cf := range q.fetches {
+		n += cf.joined
+	}
+	return n
 }
 
 // MidChunk reports whether an open chunk has records left.

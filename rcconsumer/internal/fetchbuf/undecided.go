@@ -3,32 +3,49 @@ package fetchbuf
 import (
 	"math"
 	"sync/atomic"
+
+	"example.com/readcommitted/rcconsumer/internal/waitroom"
 )
 
 // This file budgets the batches that wait for the marker of their transaction.
 
-// WaitPool bounds those batches for several consumers, until polls have returned them. It is safe for concurrent use.
+// WaitPool bounds those batches for several consumers, until polls have returned them. Each consumer has
+// OwnUndecidedBytes beside it. It is safe for concurrent use.
 type WaitPool struct {
-	limit     int64
-	used      atomic.Int64
-	shortages atomic.Uint64 // see Budget.Shortages
+	Queue *waitroom.Pool
+
+	limit int64
+	// These are the batches that wait, and those that have waited and are not polled yet.
+	undecided, released atomic.Int64
+	history             waitHistory
+}
+
+// waitHistory is what the waits that share a room know of each other.
+type waitHistory struct {
+	shortages atomic.Uint64
+	typical   atomic.Int64
 }
 
 // NewWaitPool returns a pool of limit bytes.
-func NewWaitPool(limit int64) *WaitPool { return &WaitPool{limit: limit} }
+func NewWaitPool(limit int64) *WaitPool {
+	return &WaitPool{Queue: waitroom.NewPool(limit), limit: limit}
+}
 
-// add does nothing for nil.
-func (p *WaitPool) add(n int64) {
+// Released returns the bytes that have waited, and that no poll has taken yet.
+func (p *WaitPool) Released() int64 { return p.released.Load() }
+
+// addReleased does nothing for nil.
+func (p *WaitPool) addReleased(n int64) {
 	if p != nil {
-		p.used.Add(n)
+		p.released.Add(n)
 	}
 }
 
-// minUndecidedBytes is the least value of undecidedExtra.
-const minUndecidedBytes = 1 << 20
+// OwnUndecidedBytes is the room that a consumer has in any case. Those that are not polled can use up a pool.
+const OwnUndecidedBytes = 1 << 20
 
 // undecidedExtra returns the bytes of undecided batches that are no part of the limit.
-func (b *Budget) undecidedExtra() int64 { return max(b.limit/10, minUndecidedBytes) }
+func (b *Budget) undecidedExtra() int64 { return max(b.limit/10, OwnUndecidedBytes) }
 
 // Limit returns the bytes for responses. Undecided batches can borrow up to half of them.
 func (b *Budget) Limit() int64 {
@@ -40,38 +57,82 @@ func (b *Budget) Limit() int64 {
 func (b *Budget) UndecidedRoom(begins bool) int64 {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	used := b.undecided.Load()
-	room := b.undecidedExtra() + max(0, min(b.limit/2, b.limit-b.held-b.reserved)) - used
-	if b.waits != nil {
-		// Consumers that are not polled can use up the pool, so each keeps a little of its own.
-		room = min(room, max(b.waits.limit-b.waits.used.Load(), minUndecidedBytes-used))
-	}
-	if !begins && used > 0 {
-		room -= minUndecidedBytes
+	room := min(b.ownRoomLocked(0), b.poolRoom(0))
+	if !begins && b.undecided.Load() > 0 {
+		room -= OwnUndecidedBytes
 	}
 	return min(math.MaxInt32/4, max(0, room))
 }
 
-// Undecided returns the bytes of the undecided batches.
-func (b *Budget) Undecided() int64 { return b.undecided.Load() }
+// ownRoomLocked returns the room within BufferBytes, once polls have freed some bytes. It may be negative.
+func (b *Budget) ownRoomLocked(freed int64) int64 {
+	return b.undecidedExtra() + max(0, min(b.limit/2, b.limit-max(0, b.held-freed)-b.reserved)) - b.undecided.Load()
+}
+
+// poolRoom is like ownRoomLocked, for the pool.
+func (b *Budget) poolRoom(freed int64) int64 {
+	if b.waits == nil {
+		return math.MaxInt64
+	}
+	return max(0, b.waits.limit-b.waits.undecided.Load()-max(0, b.waits.Released()-freed)) + max(0, OwnUndecidedBytes-b.undecided.Load())
+}
+
+// WaitRoom describes the room for long waits. Polls can free queued bytes, of which released have waited. pooled is the
+// part of Room.Polled that the pool leaves.
+func (b *Budget) WaitRoom(queued, released int64) (room waitroom.Room, pooled int64) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	capacity := b.WaitCapacity()
+	room = waitroom.Room{
+		Now:      min(b.ownRoomLocked(0), b.poolRoom(0)) - OwnUndecidedBytes,
+		Polled:   min(b.ownRoomLocked(queued), b.poolRoom(released)) - OwnUndecidedBytes,
+		Empty:    min(capacity-b.undecided.Load(), b.poolRoom(released)) - OwnUndecidedBytes,
+		Capacity: capacity,
+		Typical:  b.TypicalNeed(),
+	}
+	if b.LimitsFetches() && released > 0 {
+		// The response with a marker keeps its slot until polls have taken all that has waited. More of those would leave
+		// none for the live partitions.
+		room.Now = min(0, room.Now)
+	}
+	return room, b.poolRoom(released) - OwnUndecidedBytes
+}
+
+// WaitCapacity returns the room of a wait that is alone.
+func (b *Budget) WaitCapacity() int64 {
+	capacity := b.undecidedExtra() + b.limit/2
+	if b.waits != nil {
+		return min(capacity, b.waits.limit+OwnUndecidedBytes)
+	}
+	return capacity
+}
+
+// TypicalNeed returns the latest value of RecordNeed, among all waits that share the room.
+func (b *Budget) TypicalNeed() int64 { return b.history().typical.Load() }
+
+// RecordNeed notes the memory that a wait has taken.
+func (b *Budget) RecordNeed(bytes int64) { b.history().typical.Store(bytes) }
 
 // RecordShortage notes that a wait has found no room for its batches.
-func (b *Budget) RecordShortage() { b.shortageCounter().Add(1) }
+func (b *Budget) RecordShortage() { b.history().shortages.Add(1) }
 
 // Shortages counts those, for all waits that share the room.
-func (b *Budget) Shortages() uint64 { return b.shortageCounter().Load() }
+func (b *Budget) Shortages() uint64 { return b.history().shortages.Load() }
 
-func (b *Budget) shortageCounter() *atomic.Uint64 {
+func (b *Budget) history() *waitHistory {
 	if b.waits != nil {
-		return &b.waits.shortages
+		return &b.waits.history
 	}
-	return &b.shortages
+	return &b.ownHistory
 }
 
 // AddUndecided charges undecided batches, or frees them if n is negative.
 func (b *Budget) AddUndecided(n int) {
-	b.undecided.Add(int64(n))
-	b.waits.add(int64(n))
+	after := b.undecided.Add(int64(n))
+	before := after - int64(n)
+	if b.waits != nil {
+		b.waits.undecided.Add(max(after, OwnUndecidedBytes) - max(before, OwnUndecidedBytes))
+	}
 }
 
 // EmptyLease returns a lease with one reference, for batches that stop waiting without a response.

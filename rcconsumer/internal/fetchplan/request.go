@@ -95,7 +95,7 @@ func (pl *Plan) Request(o Options, session *fetchsession.Session, limits *fetchs
 
 // partitionBytes returns the size limit of a target.
 func partitionBytes(target *partition.Target, limits *fetchsched.Request) int64 {
-	limit := limits.LimitOf(target.Earned)
+	limit := limits.Raise(limits.LimitOf(target.Earned), target.TurnBytes)
 	if target.UsefulBytes == 0 {
 		return limit
 	}

@@ -184,6 +184,9 @@ func (s *Schedule) idleWait() Wait {
 		wait.Until = UntilPartition
 	}
 
+	if s.plan.skippedTurn {
+		wait = Wait{For: min(wait.For, s.snap.TurnRecheck), Why: AwaitingTurn}
+	}
 	if s.plan.scope.LiveOnly() {
 		// The plan has left out the backlogs, which need a request once the buffer has room. Not every event that makes
 		// room wakes the fetcher.

@@ -30,13 +30,15 @@ type markerReads struct {
 	focusLeft time.Duration
 }
 
-func (m *markerReads) record(plan *Plan, r *Result) {
+func (m *markerReads) record(plan *Plan, r *Result, roundTrip time.Duration) {
 	switch {
 	case plan.scope == AllPartitions && r.Outcome == Handled:
 		// The buffer has had room. Without this reset, one failure or marker would end the MarkerReads for good.
 		*m = markerReads{}
-		if r.StalledBytes > r.Bytes*7/8 && plan.backlogs+plan.unknownEnds > focusPartitions {
-			m.focusLeft = clamp(r.EndedAt.Sub(r.SentAt), 1, maxFocus)
+		// If the round trip has taken most of the time, the first few would not advance much faster alone.
+		took := r.EndedAt.Sub(r.SentAt)
+		if r.StalledBytes > r.Bytes*7/8 && plan.backlogs+plan.unknownEnds > focusPartitions && took >= 2*roundTrip && !plan.skippedTurn {
+			m.focusLeft = clamp(took, 1, maxFocus)
 		}
 	case plan.scope != MarkerRead:
 	case r.Outcome != Handled || !r.Progressed:

@@ -109,6 +109,7 @@ type Plan struct {
 
 	// Of the skipped ones:
 	skippedFull      bool
+	skippedTurn      bool      // see SkipUntilTurn
 	skippedLookAhead bool      // one could be in a look-ahead
 	retryAt          time.Time // the first end of a backoff; zero if none
 
@@ -192,6 +193,9 @@ func (pl *Plan) Add(p *Partition) (selected bool) {
 	pl.overdue = pl.overdue || p.Overdue
 	return true
 }
+
+// SkipUntilTurn notes a backlog that waits for its turn at the room for undecided batches.
+func (pl *Plan) SkipUntilTurn() { pl.skippedTurn = pl.skippedTurn || pl.scope == AllPartitions }
 
 // Scope returns the scope of the plan.
 func (pl *Plan) Scope() Scope { return pl.scope }

@@ -22,6 +22,7 @@ const (
 const (
 	PartitionFull    Reason = "a partition's buffer is full"
 	PartitionBackoff Reason = "a partition is in backoff"
+	AwaitingTurn     Reason = "a partition waits for the room of other waits for markers"
 	ReadingAhead     Reason = "read-ahead is running"
 	QuotaUsedUp      Reason = "read-ahead has used up the quota"
 )

@@ -199,7 +199,7 @@ func (s *Schedule) Done(req *Request, r *Result) (failed bool) {
 	s.cancelled = r.Cancelled
 	s.sentAt = r.SentAt
 	s.passTurn(r)
-	s.markers.record(&s.plan, r)
+	s.markers.record(&s.plan, r, s.snap.RoundTrip)
 
 	switch r.Outcome {
 	case Handled:

@@ -108,6 +108,14 @@ func (r *Request) LimitOf(earned int64) int64 {
 	return min(r.MaxBytes.Value, max(r.PartitionBytes.Value, min(earned, r.EarnedBytes)))
 }
 
+// Raise returns the limit of a partition that takes the shares of others, if no rule has lowered that of the option.
+func (r *Request) Raise(limit, to int64) int64 {
+	if r.PartitionBytes.Why != OptionPartitionBytes {
+		return limit
+	}
+	return max(limit, min(to, r.MaxBytes.Value))
+}
+
 // Shorten turns an Interruptible request into a short poll. The fetcher calls it too, if a change
 // has followed the snapshot.
 func (r *Request) Shorten() {
@@ -225,6 +233,9 @@ func (s *Schedule) maxWait() Limit[time.Duration] {
 
 	if s.snap.Held { // the next record may be close, and an early empty response would delay it
 		wait.lower(shortPoll, Confirming)
+	}
+	if plan.skippedTurn { // it may come at any time, and an interrupt would close the connection
+		wait.lower(shortPoll, AwaitingTurn)
 	}
 	if !plan.retryAt.IsZero() {
 		wait.lower(backoffPoll, PartitionBackoff)

@@ -1,6 +1,7 @@
 package partition
 
 import (
+	"sync/atomic"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -27,6 +28,11 @@ type Env struct {
 
 	Owner  Owner
 	Errors Errors
+
+	// Downloaded counts the record bytes of all responses, before they are applied.
+	Downloaded atomic.Int64
+	// Starving is the latest waitroom.Room.Starving.
+	Starving atomic.Bool
 
 	earlierWaits earlierWaits
 }
@@ -101,9 +107,22 @@ type Fetcher interface {
 	Failing() bool
 	// OutOfRoom reports whether the application leaves no room for a request with all partitions.
 	OutOfRoom() bool
+	// Link returns the state of the connection.
+	Link(now time.Time) Link
 	// MarkerAccess returns what is known of the broker.
 	MarkerAccess() MarkerAccess
 }
+
+// Link is the state of a fetcher's connection.
+type Link uint8
+
+// The states.
+const (
+	LinkUp Link = iota
+	LinkThrottled
+	LinkLate // a response is overdue
+	LinkDown // the latest request has failed
+)
 
 // Errors creates the errors whose types are part of the consumer's API.
 type Errors interface {
@@ -135,6 +154,8 @@ type Events struct {
 	LookupDue   bool // NextLookups has work
 	CommitStart bool // SelectStart has an offset
 	Waits       bool // a limited wait for a marker, or a hold, needs calls of Tick
+	Queues      bool // a long wait needs calls of Claim
+	WantsSlot   bool // it may be waiting for another broker's long poll
 	LSOChanged  bool
 	FirstFetch  bool // a leader has accepted the topic's ID for the first time
 	SuspectID   bool // only Metadata responses can tell whether the topic was recreated

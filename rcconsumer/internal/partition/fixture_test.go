@@ -118,6 +118,7 @@ func (*fixture) Failing() bool { return false }
 func (f *fixture) Held() bool  { return f.held }
 
 func (*fixture) OutOfRoom() bool            { return false }
+func (*fixture) Link(time.Time) Link        { return LinkUp }
 func (*fixture) MarkerAccess() MarkerAccess { return MarkerAccess{} }
 
 func (f *fixture) Park(_ Target, _ int16, replicaDeadline time.Time) Parking {

@@ -238,8 +238,8 @@ func (p *State) Close() {
 	defer p.unlock()
 	p.giveUpLocked()
 	p.closed = true
-	if p.wait.earlier.For > 0 {
-		p.env.earlierWaits.put(p.Key(), p.wait.earlier)
+	if earlier := p.wait.clock.earlier; earlier != (earlierWait{}) {
+		p.env.earlierWaits.put(p.Key(), earlier)
 	}
 	p.flushTotalsLocked()
 	p.recordOriginLocked()

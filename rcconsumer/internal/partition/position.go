@@ -247,6 +247,7 @@ func (p *State) seekLocked(at int64, epoch int32) {
 	p.invisibleFrom = p.positionOffsetLocked()
 
 	p.misjudged = false
+	p.wait.turn.account.Restart()
 	p.wait.recentLSOs = nil
 	p.lastTimestamp = time.Time{}
 	p.retry = retryState{}

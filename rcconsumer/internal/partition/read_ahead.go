@@ -138,7 +138,7 @@ func (p *State) HandOver(broker int32, l readahead.Limits, topicSample readahead
 		return nil
 	}
 	backlog := p.backlogLocked(l, topicSample, now)
-	if backlog.Bytes == 0 {
+	if backlog.Bytes == 0 || p.awaitsTurnLocked() {
 		return nil
 	}
 	p.ahead.stream = &Stream{
@@ -171,7 +171,7 @@ func (s *Stream) State(now time.Time) StreamState {
 func (s *Stream) stateLocked(now time.Time) StreamState {
 	p := s.Target.Partition
 	return StreamState{
-		Valid: s.validLocked(), Offset: p.cursor.Offset(), End: p.pos.end(), Queued: int64(p.queue.Bytes()), HasRoom: p.hasRoomLocked(),
+		Valid: s.validLocked() && !p.lacksTurnLocked(), Offset: p.cursor.Offset(), End: p.pos.end(), Queued: int64(p.queue.Bytes()), HasRoom: p.hasRoomLocked() && !p.awaitsTurnLocked(),
 		Earned: p.earnedAheadLocked(), Paused: p.paused(), OmitRack: !s.Target.fromFollower && p.readReplica.Suspended(now),
 	}
 }
@@ -197,7 +197,10 @@ func (s *Stream) Deliver(pr *Response, extent readahead.Extent, offset int64) (a
 			p.topicID.FetchSucceeded(pr.byName(), pr.Received)
 		}
 		p.applyEndOffsetsLocked(pr, false)
+		p.env.Downloaded.Add(int64(len(pr.Part.RecordBatches)))
+		p.chargeWaitLocked(pr)
 		result, _ := p.scanLocked(pr)
+		p.enqueueLocked()
 
 		// After a jump back, a cached range could be older than the markers that would decide it.
 		ok = result.Progressed && !result.BadBatch && !result.jumped

@@ -21,12 +21,15 @@ type Target struct {
 	Earned   int64 // see fetchsched.Partition
 	// UsefulBytes lowers the limit of the partition, unless it is 0; see pass.MarkerWait.
 	UsefulBytes int64
+	// TurnBytes may raise it; see waitroom.Grant.
+	TurnBytes int64
 	// Confirms is set if the request only confirms the gap at the start of the previous response.
 	Confirms bool
 
 	gen          uint64 // of the cursor; a response to another is stale
 	backlog      bool   // the fetch offset is below the end offset
 	live         bool   // it is at or near the end offset
+	tails        bool   // and that offset is known
 	mayBeIdle    bool   // when it was sent; records that ListOffsets shows later may be newer than the response
 	looksAhead   bool
 	fromFollower bool
@@ -69,7 +72,11 @@ func (p *State) offerLocked(broker int32, now time.Time, plan *fetchsched.Plan) 
 	}
 
 	p.planned = false
-	if !p.fetchableLocked(now) || p.readsAheadLocked() || p.awaitsTurnLocked() {
+	if !p.fetchableLocked(now) || p.readsAheadLocked() {
+		return Target{}, Skipped
+	}
+	if p.awaitsTurnLocked() {
+		plan.SkipUntilTurn()
 		return Target{}, Skipped
 	}
 
@@ -86,7 +93,7 @@ func (p *State) offerLocked(broker int32, now time.Time, plan *fetchsched.Plan) 
 		Partition: p, gen: p.cursor.Gen(), Offset: p.cursor.Offset(), Epoch: p.leaderEpoch, TopicID: p.topicID.ID(),
 		Lag: max(0, p.pos.HighWatermark-p.cursor.Offset()), Earned: snap.Earned, looksAhead: snap.LookAhead, backlog: snap.Backlog, live: snap.Live,
 		UsefulBytes: usefulBytes, fromFollower: p.leader != broker, OmitRack: p.leader == broker && (p.readReplica.Suspended(now) || snap.LookAhead || plan.Peek()),
-		Confirms: p.cursor.Wait().ConfirmationBytes() > 0, mayBeIdle: p.mayBeIdleLocked(),
+		Confirms: p.cursor.Wait().ConfirmationBytes() > 0, mayBeIdle: p.mayBeIdleLocked(), TurnBytes: p.turnBytesLocked(), tails: snap.Live && !snap.EndUnknown,
 	}, Selected
 }
 

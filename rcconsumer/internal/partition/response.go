@@ -83,7 +83,9 @@ func (p *State) ApplyFetch(pr *Response) FetchResult {
 	p.lock()
 	defer p.unlock()
 	decided := p.cursor.Decided()
+	p.wait.turn.requested(pr.Target.tails)
 	result := p.handleResponseLocked(pr)
+	p.enqueueLocked()
 
 	if p.cursor.Decided() == decided && p.readsTowardsMarkerLocked() {
 		p.readReplica.Prolong()
@@ -164,6 +166,7 @@ func (p *State) handleResponseLocked(pr *Response) FetchResult {
 	}
 	p.recordIdleFormLocked(pr)
 	p.cutShort = false
+	p.chargeWaitLocked(pr)
 
 	// A redirect may have just dropped the waiting batches and moved the fetch offset back. A
 	// scan of this response would skip them.
@@ -272,6 +275,7 @@ func (p *State) scanLocked(pr *Response) (result FetchResult, extent readahead.E
 	if pr.confirmation != nil {
 		cf.Join(len(pr.Part.RecordBatches))
 	}
+	p.accountLocked(&res, len(pr.Part.RecordBatches))
 	p.advanceCursorLocked(&res, pr.Scanner, cf)
 	if p.lastTimestamp.IsZero() && res.Wait.LeftUndecided {
 		p.lastTimestamp = timestampOfFirstBatch(pr.Part.RecordBatches)

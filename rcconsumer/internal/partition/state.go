@@ -149,7 +149,7 @@ func New(env *Env, key Key, start kgoopt.Offset) *State {
 		ReadUncommitted: env.ReadUncommitted,
 	}
 	p.decoded.L = locker{p}
-	p.wait.earlier = env.earlierWaits.take(key)
+	p.wait.clock = waitClock{earlier: env.earlierWaits.take(key), share: downloadShare{counted: env.Downloaded.Load()}}
 	p.startAtLocked(start) // no other goroutine can reach p yet
 	return p
 }

@@ -58,6 +58,7 @@ type TopicTotals struct {
 	DeliveredRecords, DeliveredBytes int64
 	AbortedRecords                   int64
 	CommitMarkers, AbortMarkers      int64
+	ExpiredWaits                     int64
 }
 
 // Totals holds the counters that outlive partitions.
@@ -91,6 +92,7 @@ func (t *Totals) addScan(topic string, res *pass.Result, anomalies []Anomaly) {
 	sum.AbortedRecords += res.Counts.AbortedRecords
 	sum.CommitMarkers += res.Markers.Commit
 	sum.AbortMarkers += res.Markers.Abort
+	sum.ExpiredWaits += int64(res.Wait.Expired)
 	t.topics[topic] = sum
 	for _, a := range anomalies {
 		t.anomalies[a.Kind]++
@@ -119,6 +121,7 @@ func (t *Totals) Forget(topics map[string]bool) {
 		sum.AbortedRecords += old.AbortedRecords
 		sum.CommitMarkers += old.CommitMarkers
 		sum.AbortMarkers += old.AbortMarkers
+		sum.ExpiredWaits += old.ExpiredWaits
 		t.topics[""] = sum
 		delete(t.topics, topic)
 	}

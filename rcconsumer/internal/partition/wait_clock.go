@@ -13,8 +13,8 @@ type waitClock struct {
 	share   downloadShare
 	// unshared is the time for which the partition has been reading since its latest response.
 	unshared time.Duration
-	// droppedAt is the fetch offset at which its batches have given way to another wait, or 0 once it is back there.
-	droppedAt int64
+	// refillsTo is the fetch offset from which it has gone back for batches without room, or 0 once it is there again.
+	refillsTo int64
 }
 
 // downloadShare measures a partition's part of its consumer's download.

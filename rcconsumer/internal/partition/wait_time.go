@@ -1,7 +1,6 @@
 package partition
 
 import (
-	"sync"
 	"time"
 
 	"example.com/readcommitted/internal/pass"
@@ -9,8 +8,11 @@ import (
 	"example.com/readcommitted/rcconsumer/internal/fetchsched"
 )
 
-// A limited wait for a marker ends after pass.MaxWaitTime. A throttled broker sends no response for longer than
-// that, so the owner's timer adds the time, and releases the batches.
+// A limited wait for a marker ends after pass.MaxWaitTime of its own. Beside 47 other backlogs, a marker that is 4 MB
+// away takes as long as 190 MB. So the time of a download counts only by the partition's share of it.
+//
+// A throttled broker sends no response for longer than the limit, so the owner's timer measures the time, and releases
+// the batches.
 
 // startTicksLocked has the owner call Tick.
 func (p *State) startTicksLocked() {
@@ -33,9 +35,7 @@ func (p *State) Tick(elapsed time.Duration) (waits bool) {
 		return p.wait.timed
 	}
 
-	if p.waitTimeRunsLocked() {
-		p.wait.earlier = earlierWait{w.Elapse(elapsed), p.leaderEpoch}
-	}
+	p.runClockLocked(elapsed)
 	before := p.cursor.Request()
 	p.settleLocked()
 	if p.cursor.Request() != before {
@@ -47,24 +47,93 @@ func (p *State) Tick(elapsed time.Duration) (waits bool) {
 	return true
 }
 
-// waitTimeRunsLocked reports whether anything but a lack of room keeps the partition from reading on. Otherwise a
-// slow handler, or other waits, would have the lists decide a transaction whose marker is one response away.
-func (p *State) waitTimeRunsLocked() bool {
+// runClockLocked adds the time of a tick to a limited wait that is pending.
+func (p *State) runClockLocked(elapsed time.Duration) {
+	clock := &p.wait.clock
+	switch p.waitPaceLocked() {
+	case waitStopped:
+		clock.unshared = 0
+	case waitReading:
+		clock.unshared += elapsed
+		p.events.WantsSlot = p.env.Budget.LimitsFetches() && p.cursor.Wait().Stalled()
+	case waitThrottled:
+		p.elapseLocked(scale(elapsed, clock.share.recent(p.env.Downloaded.Load())))
+	case waitAtEnd:
+		p.elapseLocked(elapsed)
+	}
+}
+
+// waitPace says how time counts for a wait.
+type waitPace uint8
+
+const (
+	// waitStopped is for a wait that something else keeps from reading on. Otherwise a slow handler, other waits or an
+	// outage would have the lists decide a transaction whose marker is one response away.
+	waitStopped waitPace = iota
+	// waitReading counts at the next response, by the partition's share of the download.
+	waitReading
+	// waitThrottled counts at once, by its recent share, because the next response may take 10 s.
+	waitThrottled
+	// waitAtEnd counts in full. The partition has nothing to read.
+	waitAtEnd
+)
+
+func (p *State) waitPaceLocked() waitPace {
+	if p.paused() || p.awaitsTurnLocked() || p.fetcher == nil || p.failures.fetch.Active() {
+		return waitStopped
+	}
 	end := p.pos.LastStableOffset
 	if p.cursor.Wait().WantsLookAhead() {
 		end = p.pos.HighWatermark
 	}
-	switch {
-	case p.paused(), p.awaitsTurnLocked():
-		return false
-	case !p.cursor.ExpectsData(end), p.failures.fetch.Active(), p.fetcher == nil:
-		return true // room would not help
-	case p.env.Budget.InDemand(): // another broker's long poll may have the only slot
-		return true
+	hasRoom := !p.readsAheadLocked() && p.hasRoomLocked() && !p.fetcher.OutOfRoom()
+	switch link := p.fetcher.Link(time.Now()); {
+	case link == LinkDown:
+		return waitStopped
+	case !p.cursor.ExpectsData(end):
+		return waitAtEnd
+	case p.readsAgainLocked(), !hasRoom && !p.env.Budget.InDemand():
+		return waitStopped
+	case link == LinkThrottled:
+		return waitThrottled
 	default:
-		return !p.readsAheadLocked() && p.hasRoomLocked() && !p.fetcher.OutOfRoom()
+		return waitReading
 	}
 }
+
+// readsAgainLocked reports whether the partition repeats a read for a reason of the consumer's own. A seek is none: a
+// program that often seeks would never get beyond the wait.
+func (p *State) readsAgainLocked() bool {
+	clock := &p.wait.clock
+	return p.cursor.Offset() < clock.refillsTo || clock.earlier.proof.Pending(p.cursor.Decided(), p.cursor.Offset())
+}
+
+// chargeWaitLocked precedes the scan of a response, and adds the partition's share of the time since the previous one.
+func (p *State) chargeWaitLocked(pr *Response) {
+	w, clock := p.cursor.Wait(), &p.wait.clock
+	if !w.Limited() {
+		return
+	}
+	share := clock.share.add(int64(len(pr.Part.RecordBatches)), p.env.Downloaded.Load())
+	if pr.TotalBytes == 0 && pr.Fetcher != nil { // no other partition has displaced its records
+		share = 1
+	}
+	if w.Pending() && clock.unshared > 0 {
+		p.elapseLocked(scale(clock.unshared, share))
+	}
+	clock.unshared = 0
+	if p.cursor.Offset() >= clock.refillsTo {
+		clock.refillsTo = 0
+	}
+}
+
+func (p *State) elapseLocked(d time.Duration) {
+	earlier := &p.wait.clock.earlier
+	earlier.Waited = p.cursor.Wait().Elapse(d)
+	earlier.leaderEpoch = p.leaderEpoch
+}
+
+func scale(d time.Duration, share float64) time.Duration { return time.Duration(float64(d) * share) }
 
 // settleLocked follows an event other than a response with records that may end or redirect a wait.
 func (p *State) settleLocked() {
@@ -78,6 +147,7 @@ func (p *State) settleLocked() {
 	res := scanner.Settle(o)
 	p.reportScanLocked(&res, scanner, p.sourceLocked())
 	if res.Next == p.cursor.Decided() && res.Wait.Undecidable == nil {
+		p.wait.clock.earlier.apply(&res)
 		p.cursor.Redirected(before)
 		return
 	}
@@ -89,6 +159,7 @@ func (p *State) settleLocked() {
 		Broker: p.sourceLocked(), DecodeAhead: p.env.mayDecodeAhead(&res),
 		HighWatermark: p.pos.HighWatermark, LastStableOffset: p.pos.LastStableOffset, LogStartOffset: p.pos.LogStartOffset,
 	}
+	p.accountLocked(&res, 0)
 	p.advanceCursorLocked(&res, scanner, cf)
 	p.appendLocked(cf)
 }
@@ -103,38 +174,4 @@ func (p *State) giveUpWaitLocked() bool {
 	w.GiveUp(p.cursor.Decided())
 	p.settleLocked()
 	return true
-}
-
-// earlierWait is the time that a batch has waited under a leader epoch. A new leader may have another log, and
-// gets the whole time.
-type earlierWait struct {
-	pass.Waited
-	leaderEpoch int32
-}
-
-// earlierWaits carries the time of a wait from one assignment of a partition to the next. Otherwise frequent
-// rebalances could begin the same wait forever. The zero value is empty. It is safe for concurrent use.
-type earlierWaits struct {
-	mu    sync.Mutex
-	waits map[Key]earlierWait
-}
-
-// maxEarlierWaits bounds the memory for partitions that never return.
-const maxEarlierWaits = 1 << 14
-
-func (e *earlierWaits) put(k Key, wait earlierWait) {
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	if e.waits == nil || len(e.waits) == maxEarlierWaits {
-		e.waits = make(map[Key]earlierWait)
-	}
-	e.waits[k] = wait
-}
-
-func (e *earlierWaits) take(k Key) earlierWait {
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	wait := e.waits[k]
-	delete(e.waits, k)
-	return wait
 }

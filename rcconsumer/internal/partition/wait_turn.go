@@ -21,25 +21,49 @@ const aheadStake = 4 * readahead.RangeBytes
 
 // waitTurn is a partition's state in the queue.
 type waitTurn struct {
-	account   waitroom.Account
-	queued    bool           // the owner calls Claim
-	grant     waitroom.Grant // the latest; it has a meaning only while queued
-	detained  bool           // it could not read on at the latest Claim
-	hasTailed bool
-	urgent    bool // it has been at the end of its log, and has not lacked much since
+	account waitroom.Account
+	queued  bool // the owner calls Claim
+	// These have a meaning only while it is queued:
+	claimed claimKind
+	grant   waitroom.Grant
+
+	hasTailed bool // it has had a request at the end of its log
+	urgent    bool // and has not lacked much since
 }
 
-// WaitClaim is a waitroom.Claim.
+// claimKind says what the latest Claim has asked for.
+type claimKind uint8
+
+const (
+	claimedNothing claimKind = iota
+	claimedTurn
+	// claimDeferred wants a turn, but cannot read on. It must not take the turn of a partition that can.
+	claimDeferred
+)
+
+// unasked lets a partition read on until its next Claim. Read-ahead does not wait for that.
+var unasked = waitroom.Grant{Turn: true}
+
+// requested follows each response of the fetcher. tails is set if the partition was at the end of its log.
+func (t *waitTurn) requested(tails bool) {
+	if tails {
+		t.hasTailed = true
+		t.urgent = true
+	}
+}
+
+// WaitClaim is a waitroom.Claim, and what the owner needs to keep its queue.
 type WaitClaim struct {
 	waitroom.Claim
-	Released int64 // the part of Queued that has waited
-	Repaid   bool  // its turn is over
+	Released  int64 // the part of Queued that has waited
+	Repaid    bool  // its turn is over
+	HasTailed bool  // it has had a request at the end of its log
 }
 
 // demandLocked returns what the next response of the partition needs, whether or not it can be requested now.
 func (p *State) demandLocked() waitroom.Demand {
-	w, account := p.cursor.Wait(), &p.wait.turn.account
-	large := w.Stalled() || account.Dropped() || int64(w.WaitingBytes()) >= p.stepLocked()/2
+	w := p.cursor.Wait()
+	large := w.Stalled() || p.wait.turn.account.Refilling() || int64(w.WaitingBytes()) >= p.stepLocked()/2
 	switch {
 	case !large, p.cursor.State() != cursor.Fetching:
 		return waitroom.None
@@ -50,9 +74,6 @@ func (p *State) demandLocked() waitroom.Demand {
 		return waitroom.None
 	case p.liveLocked():
 		return waitroom.None
-	case w.Skims() && account.Undecided() > pass.MaxWaitBytes:
-		// Under RequireMarkers, that may take very long. It must not keep the others from their turns.
-		return waitroom.Link
 	case p.wait.turn.urgent:
 		return waitroom.Urgent
 	default:
@@ -78,6 +99,7 @@ func (p *State) Claim(now time.Time) (c WaitClaim, stays bool) {
 	}
 	if c.Demand == waitroom.None && c.Released == 0 {
 		turn.queued = false
+		turn.account.EndTurn(0)
 		return c, false
 	}
 
@@ -92,11 +114,28 @@ func (p *State) Claim(now time.Time) (c WaitClaim, stays bool) {
 	}
 	c.Repaid = turn.account.EndTurn(stake)
 	turn.account.Describe(&c.Claim)
-	turn.detained = !p.canReadOnLocked(now)
-	if turn.detained { // it must not take the turn of one that can
+	if c.Demand == waitroom.Turn && !p.turnSavesDownloadLocked() {
+		c.Demand = waitroom.Link
+	}
+	c.HasTailed = turn.hasTailed
+
+	switch {
+	case c.Demand == waitroom.None:
+		turn.claimed = claimedNothing
+	case p.canReadOnLocked(now):
+		turn.claimed = claimedTurn
+	default:
+		turn.claimed = claimDeferred
 		c.Demand = waitroom.None
 	}
 	return c, true
+}
+
+// turnSavesDownloadLocked is false if the batches would be downloaded twice in any case: they exceed the whole room, or
+// pauses evict the records that a marker releases.
+func (p *State) turnSavesDownloadLocked() bool {
+	budget := p.env.Budget
+	return p.env.Limits.Share() == 0 && !p.wait.turn.account.Exceeds(budget.WaitCapacity(), budget.TypicalNeed())
 }
 
 func (p *State) canReadOnLocked(now time.Time) bool {
@@ -110,25 +149,30 @@ func (p *State) Grant(g waitroom.Grant) (wake int32) {
 	defer p.unlock()
 	turn := &p.wait.turn
 	gained := g.Turn && !turn.grant.Turn
-	if !turn.detained { // the time of a slow or throttled response still counts for a partition that has had a turn
+	switch turn.claimed {
+	case claimedNothing:
+		turn.grant = unasked
+	case claimedTurn:
 		turn.grant = g
+	case claimDeferred: // the time of a slow or throttled response must still count if it has had a turn, and only then
 	}
-	if g.Drops && p.cursor.Wait().Pending() {
-		p.wait.clock.droppedAt = p.cursor.Offset()
-		p.cursor.DropUndecided()
-		turn.account.Drop()
+
+	w, before := p.cursor.Wait(), p.cursor.Request()
+	switch {
+	case g.Drops && w.WaitingBytes() > 0:
+		w.GiveWay()
+		turn.account.GaveWay()
+		p.cursor.Supersede()
+	case g.Turn && !g.Skims && w.CanRefill() && turn.account.Refill():
+		p.wait.clock.refillsTo = max(p.wait.clock.refillsTo, before.Offset)
+		w.Refill()
+		p.cursor.Supersede()
 	}
+	p.cursor.Redirected(before)
 	if !gained {
 		return NoLeader
 	}
 	return p.routedTo
-}
-
-// HasBeenLive reports whether the partition has had a request at the end of its log.
-func (p *State) HasBeenLive() bool {
-	p.lockPassive()
-	defer p.unlock()
-	return p.wait.turn.hasTailed
 }
 
 // awaitsTurnLocked reports whether the partition stays out of requests for the sake of other waits.
@@ -142,41 +186,26 @@ func (p *State) awaitsTurnLocked() bool {
 	return p.env.Starving.Load() && p.stats.FetchedBytes == 0 && !p.liveLocked()
 }
 
-// mayKeepTurnLocked reports whether read-ahead is worth its start. A wait that begins beside others without a turn
-// would get none either, and waste its ranges.
-func (p *State) mayKeepTurnLocked() bool {
-	if p.wait.turn.queued {
-		return !p.awaitsTurnLocked()
-	}
-	return !p.env.Crowded.Load() || p.stats.FetchedBytes > 0
-}
-
 // lacksTurnLocked is like awaitsTurnLocked, but false if the partition keeps its turn and only waits for polls.
 func (p *State) lacksTurnLocked() bool { return p.awaitsTurnLocked() && !p.wait.turn.grant.Postponed }
 
 // turnBytesLocked returns Target.TurnBytes.
 func (p *State) turnBytesLocked() int64 {
-	if !p.wait.turn.queued || p.env.Limits.Get().PartitionSet {
+	// Under kgo.MaxConcurrentFetches, a larger response would keep its slot from the live partitions for longer.
+	if !p.wait.turn.queued || p.env.Limits.Get().PartitionSet || p.env.Budget.LimitsFetches() {
 		return 0
 	}
 	return p.wait.turn.grant.Bytes
 }
 
-// defersLocked returns pass.WaitInput.Defers. If room is lacking twice in a row, none may ever come.
-func (p *State) defersLocked() bool {
-	turn := &p.wait.turn
-	return !turn.urgent && !turn.account.Dropped() && (!turn.queued || !turn.grant.Skims)
-}
-
-// accountLocked follows the scan of a response of n bytes, or a release without one. waited is set if a batch
-// waited before it.
-func (p *State) accountLocked(res *pass.Result, n int, waited bool) {
+// accountLocked follows the scan of a response of n bytes, or a release without one.
+func (p *State) accountLocked(res *pass.Result, n int) {
 	w, turn := p.cursor.Wait(), &p.wait.turn
 	if w == nil {
 		return
 	}
 	need := turn.account.Scanned(waitroom.Response{
-		Bytes: int64(n), Held: int64(w.WaitingBytes()), Waited: waited, Decide: res.Next > p.cursor.Decided(), Deferred: res.Wait.Deferred,
+		Bytes: int64(n), Held: int64(w.WaitingBytes()), Decides: res.Next > p.cursor.Decided(),
 	})
 	if need > 0 && turn.queued {
 		p.env.Budget.RecordNeed(need)
@@ -194,7 +223,7 @@ func (p *State) enqueueLocked() {
 	}
 	if !turn.queued && p.demandLocked() != waitroom.None {
 		turn.queued = true
-		turn.grant = waitroom.Grant{Turn: true} // read-ahead does not wait for the next plan
+		turn.grant = unasked
 		p.events.Queues = true
 	}
 }

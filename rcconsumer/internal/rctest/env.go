@@ -17,6 +17,7 @@ import (
 	"example.com/readcommitted/internal/testkit/testnet"
 	"example.com/readcommitted/rcconsumer"
 	"example.com/readcommitted/rcconsumer/internal/neighbour"
+	"example.com/readcommitted/rcconsumer/internal/testhook"
 )
 
 // Topic is the default test topic.
@@ -53,6 +54,7 @@ type Env struct {
 
 	net       kfake.VirtualNetwork
 	process   neighbour.Process // parallel tests have the same addresses, but other clocks
+	waitPool  kgo.Opt           // likewise
 	createdAt time.Time
 	done      chan struct{} // closed when the test ends
 
@@ -82,7 +84,7 @@ func WithSerialEnv(t *testing.T, brokers int, partitions int32, test func(*testi
 func NewEnv(t *testing.T, brokers int, partitions int32, settle func(), opts ...kfake.Opt) *Env {
 	t.Helper()
 	env := &Env{
-		T: t, createdAt: time.Now(),
+		T: t, createdAt: time.Now(), waitPool: testhook.SeparateWaitPool(),
 		Stubs: make(map[int32]*StubPartition), DisconnectFetch: make(map[int32]bool), HangFetch: make(map[int32]bool), ThrottleMillis: make(map[int32]int32),
 		changed: make(chan struct{}), done: make(chan struct{}),
 	}
@@ -129,7 +131,7 @@ func (env *Env) Options() []kgo.Opt {
 // Consumer returns a Consumer that is closed when the test ends.
 func (env *Env) Consumer(opts ...kgo.Opt) *rcconsumer.Consumer {
 	env.T.Helper()
-	c, err := rcconsumer.New(append(env.Options(), opts...)...)
+	c, err := rcconsumer.New(append(append(env.Options(), opts...), env.waitPool)...)
 	require.NoError(env.T, err)
 	env.T.Cleanup(c.Close)
 	return c

@@ -12,6 +12,7 @@
 // A partition goes to the end of the queue once it has decided several times as much as it would drop there.
 //
 //   - An [Account] measures the waits of one partition.
+//   - [Pace] tells whether the application is fast enough for turns.
 //   - [Assign] gives out the turns of one consumer.
 //   - A [Pool] does the same for the consumers that share their room.
 package waitroom
@@ -29,7 +30,7 @@ const (
 	Turn
 	// Urgent needs room, and waits for no turn: the partition has been at the end of its log, and lacks little.
 	Urgent
-	// Link needs no room that the queue knows of, as in a look-ahead. It waits only while the application starves.
+	// Link claims no room: it is a look-ahead, or too long for any room. It waits only while the application starves.
 	Link
 )
 
@@ -97,10 +98,28 @@ func (c *Claim) Wants(typical int64) (bytes int64, known bool) {
 // Assign returns a grant for each claim of the queue. wanted is the room that the turns will probably take.
 func Assign(queue []Claim, room Room) (grants []Grant, wanted int64) {
 	grants = make([]Grant, len(queue))
+	if room.Starving {
+		queue = onlyOne(queue)
+	}
 	wanted, spare := admit(queue, grants, room)
 	size(queue, grants, room, spare)
 	makeRoom(queue, grants, room)
 	return grants, wanted
+}
+
+// onlyOne returns a queue in which one claim has a demand, apart from those of read-ahead.
+func onlyOne(queue []Claim) []Claim {
+	chosen := slices.IndexFunc(queue, func(c Claim) bool { return c.Demand == Urgent })
+	if chosen < 0 {
+		chosen = slices.IndexFunc(queue, func(c Claim) bool { return c.Demand != None })
+	}
+	queue = slices.Clone(queue)
+	for i := range queue {
+		if i != chosen && !queue[i].ReadsAhead {
+			queue[i].Demand = None
+		}
+	}
+	return queue
 }
 
 // admit chooses the turns. spare is the room that none of them wants.
@@ -111,20 +130,22 @@ func admit(queue []Claim, grants []Grant, room Room) (wanted, spare int64) {
 	}
 
 	free, first := room.Polled-room.Capacity/slackDivisor, true
+	// Half of the room keeps a link busy. Further turns are not worth a second download of other partitions' batches.
+	needed := room.Capacity / 2
 	for i := range queue {
 		c := &queue[i]
 		later -= c.droppable()
 		wants, known := c.Wants(room.Typical)
 		switch {
-		case c.Demand == None, room.Starving && !first && c.Demand != Urgent && !c.ReadsAhead:
+		case c.Demand == None:
 			continue
 		case c.Demand == Link:
 			wants = 0
-			first = first && !room.Starving
+			grants[i].Skims = true
 		case c.Demand == Urgent:
 		case first:
 			first = false
-		case wants <= free, known && wants <= free+later:
+		case wants <= free, known && wants <= free+later && c.Held+wants <= needed:
 			// On a guess, no other partition drops its batches: this one might soon have to drop its own.
 		default:
 			continue
@@ -132,6 +153,7 @@ func admit(queue []Claim, grants []Grant, room Room) (wanted, spare int64) {
 		grants[i].Turn = true
 		free -= wants
 		wanted += wants
+		needed -= c.droppable() + wants
 	}
 
 	spare = free
@@ -140,7 +162,7 @@ func admit(queue []Claim, grants []Grant, room Room) (wanted, spare int64) {
 			spare += queue[i].droppable()
 		}
 	}
-	return wanted, max(0, spare)
+	return wanted, max(0, free, min(spare, needed))
 }
 
 // droppable returns the bytes that the partition can give up for an earlier one.
@@ -211,7 +233,7 @@ func makeRoom(queue []Claim, grants []Grant, room Room) {
 		case g.Bytes == 0:
 			continue
 		case c.Step <= free:
-			g.Bytes = min(g.Bytes, free)
+			g.Bytes = max(c.Step, min(g.Bytes, free/2)) // the response itself can take room too
 		case c.Demand == Urgent, first && c.Step > free+pollsHelp:
 			g.Bytes = c.Step
 			g.Skims = true

@@ -66,6 +66,8 @@ func (p *Pool) NewMember() *Member { return &Member{pool: p} }
 // Request describes the waits of a consumer.
 type Request struct {
 	Held, Wanted int64
+	// Released is the bytes of all consumers that have waited, and still take room.
+	Released int64
 	// Cramped is set if the pool, and not the consumer's own limit, lacks the memory for its next response.
 	Cramped   bool
 	RoundTrip time.Duration
@@ -74,7 +76,7 @@ type Request struct {
 
 // Ask reports whether the consumer may read on. If not, drops is set if earlier ones need the room of its batches.
 func (m *Member) Ask(r Request) (turn, drops bool) {
-	room, first := m.enqueue(r.Held + r.Wanted)
+	room, first := m.enqueue(r.Held+r.Wanted, r.Released)
 	if progress := m.pool.progress.Load(); progress != m.progress || m.progressAt.IsZero() {
 		m.progress = progress
 		m.progressAt = r.Now
@@ -101,7 +103,7 @@ func (m *Member) setState(s memberState) {
 }
 
 // enqueue returns the room that the earlier members leave.
-func (m *Member) enqueue(bytes int64) (room int64, first bool) {
+func (m *Member) enqueue(bytes, released int64) (room int64, first bool) {
 	p := m.pool
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -112,7 +114,7 @@ func (m *Member) enqueue(bytes int64) (room int64, first bool) {
 		p.queue = append(p.queue, m)
 	}
 
-	room = p.limit
+	room = p.limit - released
 	for i, earlier := range p.queue[:at] {
 		if i == 0 || earlier.bytes <= room { // a short wait may pass a long one that does not fit yet
 			room -= earlier.bytes

@@ -1,0 +1,213 @@
+package rcconsumer_test
+
+import (
+	"slices"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"example.com/readcommitted/internal/pass"
+	"example.com/readcommitted/internal/testkit/batchtest"
+	"example.com/readcommitted/internal/testkit/kafkatest"
+	"example.com/readcommitted/internal/testkit/testnet"
+	"example.com/readcommitted/rcconsumer"
+	"example.com/readcommitted/rcconsumer/internal/rctest"
+)
+
+// The tests of this file cover waits for markers that do not fit the room together.
+
+var (
+	nearLink = testnet.Shape{RoundTrip: time.Millisecond, Bandwidth: 1_000_000_000}
+	// aTenth scales the default buffer and responses.
+	aTenth = []kgo.Opt{rcconsumer.BufferBytes(13 << 20), kgo.FetchMaxPartitionBytes(100_000), kgo.FetchMaxBytes(5 << 20)}
+)
+
+// staggered returns a log of producers that take turns with batches, and commit at different times.
+func staggered(producers, batchBytes, txnBatches, batches int) *batchtest.Replica {
+	log := new(batchtest.Replica)
+	for i := range batches {
+		n := i % producers
+		log.Write(int64(n), 1, batchBytes)
+		if (i/producers+n*txnBatches/producers+1)%txnBatches == 0 || i >= batches-producers {
+			log.EndTxn(int64(n), true)
+		}
+	}
+	log.Replicate(func() int { return 0 })
+	return log
+}
+
+func TestWaitsTakeTurnsAtTheRoom(t *testing.T) {
+	for name, test := range map[string]struct {
+		log        *batchtest.Replica
+		partitions int32
+		downloads  float64
+	}{
+		"long transactions":        {staggered(1, 5000, 400, 800), 16, 1.2},
+		"overlapping transactions": {staggered(3, 5000, 20, 120), 100, 1.3},
+		"long overlapping ones":    {staggered(8, 5000, 50, 2400), 6, 1.3},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inBothModes(t, test.partitions, func(t *testing.T, env *rctest.Env, mode kgo.Opt) {
+				r := newReplicaRead(t, env, nearLink)
+				r.add(int(test.partitions), test.log, 0)
+				r.finish(r.consumer(append(slices.Clone(aTenth), mode)...))
+				require.Less(t, r.downloads(), test.downloads)
+				require.Less(t, env.Elapsed(), time.Second)
+			})
+		})
+	}
+}
+
+// Each partition always has 2 MB of waiting batches, and only one fits.
+func TestTurnEndsBeforeTheBacklog(t *testing.T) {
+	const partitions = 2
+	log := staggered(8, 5000, 50, 4000)
+	rctest.WithEnv(t, 1, partitions, func(t *testing.T, env *rctest.Env) {
+		r := newReplicaRead(t, env, nearLink)
+		r.add(partitions, log, 0)
+		c := r.consumer(append(slices.Clone(aTenth), rcconsumer.BufferBytes(6<<20))...)
+		for p := range int32(partitions) {
+			for r.stored[p] == 0 {
+				r.poll(c, time.Second, 0)
+			}
+		}
+		for p, offset := range r.stored {
+			require.Less(t, offset, log.End()*3/4, "partition %d", p)
+		}
+	})
+}
+
+// Three partitions at a time would need 107 round trips with responses of the ordinary size.
+func TestFewTurnsNeedNoMoreRoundTrips(t *testing.T) {
+	kafkatest.SkipIfShort(t, "moves 350 MB")
+	log := staggered(1, 50_000, 400, 400)
+	rctest.WithEnv(t, 1, 16, func(t *testing.T, env *rctest.Env) {
+		r := newReplicaRead(t, env, testnet.Shape{RoundTrip: 20 * time.Millisecond})
+		r.add(16, log, 0)
+		r.finish(r.consumer(rcconsumer.ReadAheadConnections(0)))
+		require.Less(t, env.FetchCount(), 70)
+		require.Less(t, r.downloads(), 1.2)
+	})
+}
+
+// The turns take longer than pass.MaxWaitTime. No list has the aborted transactions.
+func TestWaitForATurnDoesNotCount(t *testing.T) {
+	const partitions = 40
+	rctest.WithEnv(t, 1, partitions, func(t *testing.T, env *rctest.Env) {
+		log := longTxn(20, 10_000, batchtest.Abort)
+		for p := range int32(partitions) {
+			env.Stub(p, log...)
+		}
+		env.Update(func() { env.FetchDelay = 300 * time.Millisecond })
+		c := env.Consumer(rctest.FirstPartitions(partitions), rcconsumer.BufferBytes(4<<20), kgo.FetchMaxPartitionBytes(50_000), rcconsumer.ReplicaFetchBytes(50_000))
+		require.Equal(t, slices.Repeat([]int64{21}, partitions), rctest.ReadOffsets(t, c, partitions))
+		require.Greater(t, env.Elapsed(), pass.MaxWaitTime)
+	})
+}
+
+// The queue takes 6 s. The live partition's transaction needs four responses.
+func TestLivePartitionWaitsForNoTurn(t *testing.T) {
+	const partitions = 32
+	rctest.WithEnv(t, 1, partitions+1, func(t *testing.T, env *rctest.Env) {
+		r := newReplicaRead(t, env, testnet.Shape{RoundTrip: time.Millisecond, Bandwidth: 10_000_000})
+		r.add(partitions, staggered(1, 5000, 400, 400), 0)
+		live := r.addLive()
+		c := r.consumer(aTenth...)
+		r.poll(c, time.Minute, 0)
+
+		written := env.Elapsed()
+		env.AppendLog(live.stub, longTxn(40, 10_000, batchtest.Commit)...)
+		for r.stored[live.partition] == 0 {
+			r.poll(c, time.Second, 0)
+		}
+		require.Less(t, env.Elapsed()-written, 500*time.Millisecond)
+	})
+}
+
+// The first broker's partitions are first in the queue.
+func TestHangingBrokerKeepsNoTurn(t *testing.T) {
+	const partitions = 12
+	log := staggered(1, 5000, 800, 1600)
+	rctest.WithEnv(t, 2, partitions, func(t *testing.T, env *rctest.Env) {
+		r := newReplicaRead(t, env, testnet.Shape{RoundTrip: time.Millisecond, Bandwidth: 100_000_000})
+		r.add(partitions, log, 0)
+		c := r.consumer(aTenth...)
+		r.poll(c, time.Minute, 0)
+		env.Update(func() { env.HangFetch[0] = true })
+		for p := int32(1); p < partitions; p += 2 {
+			for r.stored[p] < log.End()-1 {
+				r.poll(c, 100*time.Millisecond, 0)
+				require.Less(t, env.Elapsed(), 4*time.Second)
+			}
+		}
+	})
+}
+
+// The program handles each partition on a goroutine of its own, at 100 kB a second.
+func TestTurnsDoNotSlowAProgramThatIsTheBottleneck(t *testing.T) {
+	const partitions = 16
+	log := staggered(1, 5000, 400, 800)
+	rctest.WithEnv(t, 1, partitions, func(t *testing.T, env *rctest.Env) {
+		r := newReplicaRead(t, env, nearLink)
+		r.add(partitions, log, 0)
+		c := r.consumer(aTenth...)
+		for !r.done() {
+			counts := make([]int, partitions)
+			for _, record := range r.poll(c, time.Second, 0) {
+				counts[record.Partition]++
+			}
+			env.Sleep(time.Duration(slices.Max(counts)) * 50 * time.Millisecond)
+		}
+		require.Less(t, env.Elapsed(), 100*time.Second, "each partition takes 40 s")
+	})
+}
+
+// Each reader has one partition. Only two of their transactions fit the room of the process.
+func TestReadersOfAProcessTakeTurns(t *testing.T) {
+	kafkatest.SkipIfShort(t, "moves 500 MB")
+	const readers = 12
+	log := staggered(1, 50_000, 400, 400)
+	for name, test := range map[string]struct {
+		unpolled  int32
+		shape     testnet.Shape
+		downloads float64
+		within    time.Duration
+	}{
+		"all are polled":    {0, nearLink, 1.4, time.Second},
+		"one is not polled": {1, nearLink, 1.4, time.Second},
+		"many are not":      {4, nearLink, 2.1, time.Second},
+		"a distant broker":  {0, testnet.Shape{RoundTrip: 20 * time.Millisecond}, 2.1, 1500 * time.Millisecond},
+	} {
+		t.Run(name, func(t *testing.T) {
+			rctest.WithEnv(t, 1, readers, func(t *testing.T, env *rctest.Env) {
+				r := newReplicaRead(t, env, test.shape)
+				r.add(readers, log, 0)
+				var polling sync.WaitGroup
+				for p := range int32(readers) {
+					start := map[string]map[int32]kgo.Offset{rctest.Topic: {p: rctest.Exactly(0)}}
+					c := env.Consumer(append(slices.Clone(kafkaGo), r.link.Option(), kgo.ConsumePartitions(start))...)
+					if p < test.unpolled {
+						env.Sleep(50 * time.Millisecond) // it is first
+						continue
+					}
+					polling.Go(func() {
+						for n := 0; n < 400; {
+							fetches := rctest.Poll(c, time.Minute)
+							if !assert.NoError(t, fetches.Err()) {
+								return
+							}
+							n += fetches.NumRecords()
+						}
+					})
+				}
+				polling.Wait()
+				require.Less(t, r.downloads(), test.downloads)
+				require.Less(t, env.Elapsed(), test.within)
+			})
+		})
+	}
+}
