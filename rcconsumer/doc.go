@@ -41,7 +41,7 @@
 // start of a response is confirmed by a second request.
 //
 // The list decides only a transaction whose marker is missing, or is more than 32 MiB
-// or 5 s away. A wrong list can then leak aborted records or skip committed ones.
+// or 5 s of its own download away. A wrong list can then leak aborted records or skip committed ones.
 // [RequireMarkers] removes those limits, and [TrustAbortedList] the wait. If the log
 // proves that a marker was never written, the partition is held; see [Position.Hold].
 //

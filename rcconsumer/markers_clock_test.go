@@ -206,6 +206,20 @@ func TestOutageUsesUpNoWait(t *testing.T) {
 	}
 }
 
+func TestLookAheadThatHangsEndsTheWaitAfterOneTimeout(t *testing.T) {
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
+		stub := env.Stub(0, beyondLSO...)
+		env.Update(func() {
+			stub.LSO = 3
+			env.EditFetch = func(req *kmsg.FetchRequest, _ *kmsg.FetchResponse) {
+				env.HangFetch = map[int32]bool{0: req.IsolationLevel == 0}
+			}
+		})
+		rctest.Read(t, env.Consumer(rctest.StartAt(0), quiet()), 3)
+		require.Less(t, env.Elapsed(), 25*time.Second)
+	})
+}
+
 // 120 MB at 4 MB/s. With several partitions, each wait has only a share of the link.
 func TestJobThatEndsAfterTenIdleSecondsAdvances(t *testing.T) {
 	kafkatest.SkipIfShort(t, "moves 120 MB for each case")

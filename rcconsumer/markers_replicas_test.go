@@ -190,13 +190,13 @@ func TestStartInsideLargeTransactionsOnManyPartitions(t *testing.T) {
 		firstMB   int     // downloaded before the first record, of 144
 		downloads float64 // without room, a wait downloads its batches again
 	}{
-		"small responses":         {[]kgo.Opt{kgo.FetchMaxBytes(512 << 10)}, 3, 1.1},
-		"kafka-go's limits":       {kafkaGo, 3, 1.1},
-		"64 KiB":                  {[]kgo.Opt{smallPartitions}, 25, 1.1},
-		"512 KiB":                 {[]kgo.Opt{kgo.FetchMaxPartitionBytes(512 << 10)}, 54, 1.3},
-		"small responses, raised": {[]kgo.Opt{kgo.FetchMaxBytes(512 << 10), raisedAppends}, 3, 1.1},
-		"64 KiB, raised":          {[]kgo.Opt{smallPartitions, raisedAppends}, 25, 1.1},
-		"64 KiB, and little room": {[]kgo.Opt{smallPartitions, rcconsumer.BufferBytes(2 << 20)}, 12, 2},
+		"small responses":         {[]kgo.Opt{kgo.FetchMaxBytes(512 << 10)}, 2, 1.1},
+		"kafka-go's limits":       {kafkaGo, 2, 1.1},
+		"64 KiB":                  {[]kgo.Opt{smallPartitions}, 24, 1.1},
+		"512 KiB":                 {[]kgo.Opt{kgo.FetchMaxPartitionBytes(512 << 10)}, 54, 1.1},
+		"small responses, raised": {[]kgo.Opt{kgo.FetchMaxBytes(512 << 10), raisedAppends}, 2, 1.1},
+		"64 KiB, raised":          {[]kgo.Opt{smallPartitions, raisedAppends}, 24, 1.1},
+		"64 KiB, and little room": {[]kgo.Opt{smallPartitions, rcconsumer.BufferBytes(2 << 20)}, 9, 1.75},
 	} {
 		t.Run(name, func(t *testing.T) {
 			if name != "small responses" {
@@ -309,7 +309,7 @@ func TestWaitsStarveNoPartitionOfASlowApplication(t *testing.T) {
 		r.add(partitions, log, insideFirstTxn)
 		c := r.consumer(kafkaGo...)
 		for slices.Contains(slices.Collect(maps.Values(r.stored)), insideFirstTxn) {
-			require.Less(t, env.Elapsed(), 45*time.Second, "a partition has returned nothing: %v", r.stored)
+			require.Less(t, env.Elapsed(), 38*time.Second, "a partition has returned nothing: %v", r.stored)
 			env.Sleep(time.Duration(len(r.poll(c, time.Second, 100))) * time.Millisecond)
 		}
 	})
@@ -326,7 +326,7 @@ func TestEvictionsRepeatNoWait(t *testing.T) {
 	}{
 		"committed": {"c", kgo.WithHooks(), 0},
 		"aborts":    {"cac", kgo.WithHooks(), 1.0 / 3},
-		"raised":    {"c", raisedAppends, 1},
+		"raised":    {"c", raisedAppends, 0},
 	} {
 		t.Run(name, func(t *testing.T) {
 			log := transactions(test.outcomes, 2_000_000, 0)
@@ -350,7 +350,7 @@ func TestEvictionsRepeatNoWait(t *testing.T) {
 						}
 					}
 				}
-				require.Less(t, r.downloads(), 1.7+3*buffer/float64(r.logBytes)+test.skimmed)
+				require.Less(t, r.downloads(), 1.6+3*buffer/float64(r.logBytes)+test.skimmed)
 			})
 		})
 	}
@@ -366,7 +366,7 @@ func TestAbortsOfASessionRepeatNoWait(t *testing.T) {
 		for n := 1; !r.done(); n++ {
 			r.transact(s, time.Minute, 500, n%5 != 0)
 		}
-		require.Less(t, r.downloads(), 2.4, "an abort discards the buffer, which has whole transactions")
+		require.Less(t, r.downloads(), 2.35, "an abort discards the buffer, which has whole transactions")
 	})
 }
 

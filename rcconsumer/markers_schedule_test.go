@@ -37,7 +37,7 @@ func TestDistantMarkerWaitsForNoOtherBacklog(t *testing.T) {
 	const backlogs = 3
 	// Under PrefetchBytes, the last marker can wait until polls have taken the copies that earlier ones have
 	// released. Those fit the 48 MiB that the process has for them, which takes 25 s.
-	const afterCopies = 26 * time.Second
+	const afterCopies = 27 * time.Second
 	distant, backlog := plainLog(42, true), plainLog(15, false)
 	for name, test := range map[string]struct {
 		waiting   int
@@ -48,7 +48,7 @@ func TestDistantMarkerWaitsForNoOtherBacklog(t *testing.T) {
 	}{
 		"one partition":          {waiting: 1, first: 2 * time.Second},
 		"small polls":            {waiting: 1, pollLimit: 5, first: time.Second},
-		"several partitions":     {waiting: 4, first: 2 * time.Second},
+		"several partitions":     {waiting: 4, first: 5 * time.Second}, // two wait for a turn until the program proves slow
 		"beyond the LSO":         {waiting: 1, lso: 500, first: 2 * time.Second},
 		"PrefetchBytes":          {waiting: 1, pollLimit: 5, opts: kafkaGo, first: 2 * time.Second},
 		"PrefetchBytes, several": {waiting: 4, pollLimit: 5, opts: kafkaGo, first: afterCopies},

@@ -90,12 +90,18 @@ func (c *Cluster) LeaveUnmarked(t testing.TB, replica *localkafka.Node, txns ...
 	for _, u := range txns {
 		c.WaitLeader(t, u.Topic, 0, replica.ID())
 		if !u.Quiet {
-			_, last := u.write(t, u.producer, 0, "next", u.NextCommits)
-			u.producer.end(t, u.NextCommits)
-			c.WaitLSO(t, u.Topic, 0, last+2)
+			c.WaitLSO(t, u.Topic, 0, u.WriteNext(t)+2)
 		}
 		u.WritePlain(t, c, "after")
 	}
+}
+
+// WriteNext writes and ends the producer's next transaction, and returns its last offset. Only a Quiet one needs that.
+func (u *UnmarkedTxn) WriteNext(t testing.TB) (last int64) {
+	t.Helper()
+	_, last = u.write(t, u.producer, 0, "next", u.NextCommits)
+	u.producer.end(t, u.NextCommits)
+	return last
 }
 
 func (u *UnmarkedTxn) begin(t testing.TB, c *Cluster) {

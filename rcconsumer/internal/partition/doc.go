@@ -16,7 +16,8 @@
 //   - lookup.go, reset.go, reset_job.go and validation.go find and check the fetch offset.
 //   - leader.go, topic_id.go and end_offsets.go apply metadata and end offsets.
 //   - group.go has the assignment, commit.go chooses commits, and origin.go traces a record to its log.
-//   - markers.go waits for markers; wait_time.go times that, and look_ahead.go reads beyond the LSO for it.
+//   - markers.go waits for markers; wait_time.go and wait_clock.go time that, and wait_turn.go shares its room.
+//   - look_ahead.go reads beyond the LSO for a marker, and recent_lso.go says when such a partition has caught up.
 //   - hold.go holds the partition at a missing marker, and reports that.
 //   - read_ahead.go lends a partition to read-ahead.
 //   - report.go, anomalies.go, loss.go, deletion.go, stats.go and hooks.go report.

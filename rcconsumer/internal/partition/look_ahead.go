@@ -3,8 +3,10 @@ package partition
 import (
 	"errors"
 	"fmt"
+	"os"
 	"time"
 
+	"example.com/readcommitted/internal/pass"
 	"example.com/readcommitted/rcconsumer/internal/fetchsched"
 	"example.com/readcommitted/rcconsumer/internal/monitor"
 )
@@ -67,6 +69,10 @@ func (p *State) failLookAheadLocked(cause error) {
 	f.streak.Fail(err, now)
 	f.count++
 	f.retryAt = now.Add(fetchsched.StuckBackoff(f.count))
+	if errors.Is(cause, os.ErrDeadlineExceeded) {
+		// The time of a request that hangs does not count, so the wait must reach its limit before the next.
+		f.retryAt = now.Add(2 * pass.MaxWaitTime)
+	}
 	if p.retry.logLimiter.Allow(err, now) {
 		p.events.Err = err
 	}

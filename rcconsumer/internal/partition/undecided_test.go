@@ -178,6 +178,7 @@ func TestUndecidedRecordsPrecedeAnObstacle(t *testing.T) {
 		"corrupt batch":     {func(f *fixture) { f.respond(records(20, data(14, 14).Flip(70))) }, errBatch},
 		"compacted tail": {func(f *fixture) {
 			if f.p.cursor.Wait().LooksAhead() {
+				f.fail(kerr.InvalidRequest)
 				for range pass.MaxWaitTime/time.Second + 1 {
 					f.p.Tick(time.Second)
 				}
@@ -349,8 +350,9 @@ func TestOutcomesLastUntilTheLogMayHaveChanged(t *testing.T) {
 
 func TestWaitStaysOverAfterASeekBack(t *testing.T) {
 	f := newFixture(t, Config{ReplicaFetchBytes: 1000}, exactly(10))
-	f.respond(records(20, data(10, 10).Txn(7).Size(1000), data(11, 11).Txn(7)))
+	f.respond(records(20, data(10, 10).Txn(7).Size(1000)))
 	f.p.Tick(2 * pass.MaxWaitTime)
+	f.respond(records(20, data(11, 11).Txn(7)))
 	f.take(2)
 	f.p.Seek(at(11))
 	f.respond(records(20, data(11, 11).Txn(7), data(12, 12).Txn(7)))
