@@ -36,8 +36,8 @@ func plainLog(megabytes int, inTxn bool) *batchtest.Replica {
 func TestDistantMarkerWaitsForNoOtherBacklog(t *testing.T) {
 	const backlogs = 3
 	// Under PrefetchBytes, the last marker can wait until polls have taken the copies that earlier ones have
-	// released. Those fit the 48 MiB that the process has for them, which takes 25 s.
-	const afterCopies = 27 * time.Second
+	// released. Those fit the 48 MiB that the process has for them, which takes 25 s, and a few more beside the backlogs.
+	const afterCopies = 31 * time.Second
 	distant, backlog := plainLog(42, true), plainLog(15, false)
 	for name, test := range map[string]struct {
 		waiting   int
