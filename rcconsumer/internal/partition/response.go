@@ -243,6 +243,7 @@ func (p *State) scanLocked(pr *Response) (result FetchResult, extent readahead.E
 	progressed := res.Next > p.cursor.Decided() || res.Wait.Advanced
 	if pr.Target.looksAhead && progressed {
 		p.wait.failures = nil
+		p.wait.hasLookedAhead = true
 		p.wait.shortages = p.env.Budget.Shortages()
 	}
 	if pr.Target.looksAhead && !progressed && (res.Err == nil || o.Wait.Limited()) {

@@ -15,7 +15,7 @@ const (
 	// Recheck is the time after which a consumer without a turn looks again.
 	Recheck = 5 * time.Millisecond
 	// maxStandstill is how long a consumer waits while no other makes progress.
-	maxStandstill = 100 * time.Millisecond
+	maxStandstill = 250 * time.Millisecond
 	// maxPatience is how long it waits in any case. Together with the limit of a wait, it stays below 10 s.
 	maxPatience = 4 * time.Second
 	// maxRoundTrip is that of the most distant broker for which it waits. Beyond that, the connections of many
@@ -42,14 +42,17 @@ const (
 	outside  memberState = iota
 	waiting              // for a turn
 	admitted             // it has a turn
+	unbound              // it needs none while the brokers seem distant
 	// impatient reads on without a turn, until its wait has ended.
 	impatient
 )
 
 // Member is a consumer's place in a Pool. Only Received is safe for concurrent use.
 type Member struct {
-	pool  *Pool
-	bytes int64 // held and wanted; guarded by pool.mu
+	pool *Pool
+	// These are guarded by pool.mu:
+	bytes     int64 // held and wanted
+	roundTrip time.Duration
 
 	state        memberState
 	waitingSince time.Time
@@ -76,7 +79,7 @@ type Request struct {
 
 // Ask reports whether the consumer may read on. If not, drops is set if earlier ones need the room of its batches.
 func (m *Member) Ask(r Request) (turn, drops bool) {
-	room, first := m.enqueue(r.Held+r.Wanted, r.Released)
+	room, first, distant := m.enqueue(r)
 	if progress := m.pool.progress.Load(); progress != m.progress || m.progressAt.IsZero() {
 		m.progress = progress
 		m.progressAt = r.Now
@@ -88,7 +91,9 @@ func (m *Member) Ask(r Request) (turn, drops bool) {
 	case m.state == impatient:
 	case fits:
 		m.setState(admitted)
-	case r.RoundTrip > maxRoundTrip, r.Now.Sub(m.progressAt) >= standstill, m.state == waiting && r.Now.Sub(m.waitingSince) >= maxPatience:
+	case distant:
+		m.setState(unbound)
+	case r.Now.Sub(m.progressAt) >= standstill, m.state == waiting && r.Now.Sub(m.waitingSince) >= maxPatience:
 		m.setState(impatient)
 	case m.state != waiting:
 		m.setState(waiting)
@@ -103,24 +108,27 @@ func (m *Member) setState(s memberState) {
 }
 
 // enqueue returns the room that the earlier members leave.
-func (m *Member) enqueue(bytes, released int64) (room int64, first bool) {
+func (m *Member) enqueue(r Request) (room int64, first, distant bool) {
 	p := m.pool
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	m.bytes = bytes
+	m.bytes = r.Held + r.Wanted
+	m.roundTrip = r.RoundTrip
 	at := slices.Index(p.queue, m)
 	if at < 0 {
 		at = len(p.queue)
 		p.queue = append(p.queue, m)
 	}
 
-	room = p.limit - released
+	room = p.limit - r.Released
 	for i, earlier := range p.queue[:at] {
 		if i == 0 || earlier.bytes <= room { // a short wait may pass a long one that does not fit yet
 			room -= earlier.bytes
 		}
 	}
-	return room, at == 0
+	// Consumers that start together measure each other's delays, so the shortest round trip counts for all.
+	near := slices.ContainsFunc(p.queue, func(other *Member) bool { return other.roundTrip <= maxRoundTrip })
+	return room, at == 0, !near
 }
 
 // Leave ends the consumer's turn or its waiting. Its next Ask is at the end of the queue.

@@ -44,7 +44,9 @@ func TestMemberWaitsOnlyWhileAnotherFeedsAWaitingApplication(t *testing.T) {
 }
 
 func TestMemberOfADistantBrokerDoesNotWait(t *testing.T) {
-	_, second, r := twoMembers(t)
+	first, second, r := twoMembers(t)
 	r.RoundTrip = 20 * time.Millisecond
+	require.False(t, asks(second, r), "the first one has seen a shorter round trip")
+	require.True(t, asks(first, r))
 	require.True(t, asks(second, r))
 }
