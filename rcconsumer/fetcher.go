@@ -387,7 +387,7 @@ func (f *fetcher) receive(r *fetchplan.Response, result *fetchsched.Result) erro
 	result.Outcome = fetchsched.Handled
 	f.c.env.Downloaded.Add(int64(r.Info.TotalBytes))
 	if member := f.c.markerTurns.member; member != nil && r.Info.TotalBytes > fetchsched.FewBytes {
-		member.Received(result.EndedAt.Sub(result.SentAt), result.Awaited > 0)
+		member.Received(result.EndedAt.Sub(result.SentAt), result.Awaited)
 	}
 	samples := f.handleResponse(r, result)
 	if result.Buffered {

@@ -22,6 +22,7 @@ type Response struct {
 	Bytes   int64
 	Held    int64 // the waiting batches after it
 	Decides bool  // it has decided a batch
+	Aborted bool  // and has dropped all those
 }
 
 // Scanned applies a response. If that has ended a wait, it returns the memory which that needed.
@@ -39,9 +40,9 @@ func (a *Account) Scanned(r Response) (need int64) {
 	}
 
 	a.decided += max(0, a.undecided+r.Bytes-r.Held)
-	if a.undecided > 0 {
+	if a.undecided > 0 && !r.Aborted { // a list ends the wait for an abort early
 		need = max(a.undecided, r.Held)
-		// One short transaction, such as a listed abort, must not erase what the long ones have shown.
+		// One short transaction must not erase what the long ones have shown.
 		a.need = max(need, a.need-a.need/16)
 	}
 	a.undecided = r.Held

@@ -8,23 +8,31 @@ import "time"
 
 const (
 	paceWindow = time.Second
-	// An application is slow if it has waited for records for less than one part in waitDivisor of a window.
-	waitDivisor = 32
+	// An application is slow if it has waited for records for less than this part of a window.
+	minWaited = 1.0 / 32
 )
 
 // Pace measures the application. The zero value takes it for fast.
-type Pace struct {
-	at     time.Time     // the start of the window, or zero
-	waited time.Duration // the total at that time
-	slow   bool          // in the previous window
-}
+type Pace struct{ waited waitShare }
 
 // Slow reports whether the application is the bottleneck. waited is the total time that it has waited for records.
 func (p *Pace) Slow(now time.Time, waited time.Duration) bool {
-	if elapsed := now.Sub(p.at); elapsed >= paceWindow {
-		p.slow = !p.at.IsZero() && waited-p.waited < elapsed/waitDivisor
-		p.at = now
-		p.waited = waited
+	return p.waited.below(minWaited, now, waited, paceWindow)
+}
+
+// waitShare compares the growth of a total waiting time with that of the clock.
+type waitShare struct {
+	at       time.Time     // the start of the window, or zero
+	total    time.Duration // at that time
+	wasBelow bool          // in the previous window
+}
+
+// below reports whether the latest whole window had less than a share of waiting. It is false during the first.
+func (w *waitShare) below(share float64, now time.Time, total, window time.Duration) bool {
+	if elapsed := now.Sub(w.at); elapsed >= window {
+		w.wasBelow = !w.at.IsZero() && (total-w.total).Seconds() < share*elapsed.Seconds()
+		w.at = now
+		w.total = total
 	}
-	return p.slow
+	return w.wasBelow
 }

@@ -8,14 +8,16 @@ import (
 )
 
 // A program with a reader for each partition has the same problem between its consumers. They stand in a queue too.
-// But they are independent, so each waits only while another is using its turn to feed a waiting application. One
+// But they are independent, so each waits only while the turns keep the link busy for waiting applications. One
 // that is slow, hangs or is not polled therefore holds up no other for long. No consumer wakes another: each looks again.
 
 const (
 	// Recheck is the time after which a consumer without a turn looks again.
 	Recheck = 5 * time.Millisecond
-	// maxStandstill is how long a consumer waits while no other makes progress.
-	maxStandstill = 250 * time.Millisecond
+	// usageWindow is the time over which a consumer measures that.
+	usageWindow = 250 * time.Millisecond
+	// minUsage is the part of that time for which applications must have waited for a turn's responses.
+	minUsage = 0.75
 	// maxPatience is how long it waits in any case. Together with the limit of a wait, it stays below 10 s.
 	maxPatience = 4 * time.Second
 	// maxRoundTrip is that of the most distant broker for which it waits. Beyond that, the connections of many
@@ -25,8 +27,8 @@ const (
 
 // Pool is the queue of the consumers that share their room. It is safe for concurrent use.
 type Pool struct {
-	limit    int64
-	progress atomic.Uint64 // counts the responses that a turn has brought to a waiting application
+	limit   int64
+	awaited atomic.Int64 // the sum of the times for which applications have waited for the responses of a turn
 
 	mu    sync.Mutex
 	queue []*Member
@@ -56,11 +58,9 @@ type Member struct {
 
 	state        memberState
 	waitingSince time.Time
-	hasTurn      atomic.Bool  // the state is admitted
+	leads        atomic.Bool  // its responses count towards Pool.awaited
 	took         atomic.Int64 // the time of its latest response with a backlog
-	// progress is the pool's count, which was first seen at progressAt.
-	progress   uint64
-	progressAt time.Time
+	usage        waitShare    // of Pool.awaited
 }
 
 // NewMember returns a member that is not in the queue.
@@ -80,31 +80,24 @@ type Request struct {
 // Ask reports whether the consumer may read on. If not, drops is set if earlier ones need the room of its batches.
 func (m *Member) Ask(r Request) (turn, drops bool) {
 	room, first, distant := m.enqueue(r)
-	if progress := m.pool.progress.Load(); progress != m.progress || m.progressAt.IsZero() {
-		m.progress = progress
-		m.progressAt = r.Now
-	}
-
-	standstill := max(maxStandstill, 2*time.Duration(m.took.Load())) // the others' responses are as slow as its own
+	window := max(usageWindow, 3*time.Duration(m.took.Load())) // the others' responses are as slow as its own
+	idle := m.usage.below(minUsage, r.Now, time.Duration(m.pool.awaited.Load()), window)
 	fits := (first || r.Held+r.Wanted <= room) && !r.Cramped
 	switch {
 	case m.state == impatient:
 	case fits:
-		m.setState(admitted)
+		m.state = admitted
 	case distant:
-		m.setState(unbound)
-	case r.Now.Sub(m.progressAt) >= standstill, m.state == waiting && r.Now.Sub(m.waitingSince) >= maxPatience:
-		m.setState(impatient)
+		m.state = unbound
+	case idle, m.state == waiting && r.Now.Sub(m.waitingSince) >= maxPatience:
+		m.state = impatient
 	case m.state != waiting:
-		m.setState(waiting)
+		m.state = waiting
 		m.waitingSince = r.Now
 	}
+	// Without the second case, one pause of the broker would end all turns for good: the impatient take the room.
+	m.leads.Store(m.state == admitted || (m.state == impatient && r.Released <= m.pool.limit/2))
 	return m.state != waiting, m.state == waiting && !first && r.Held > room
-}
-
-func (m *Member) setState(s memberState) {
-	m.state = s
-	m.hasTurn.Store(s == admitted)
 }
 
 // enqueue returns the room that the earlier members leave.
@@ -136,17 +129,18 @@ func (m *Member) Leave() {
 	if m.state == outside {
 		return
 	}
-	m.setState(outside)
+	m.state = outside
+	m.leads.Store(false)
 	p := m.pool
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.queue = slices.DeleteFunc(p.queue, func(other *Member) bool { return other == m })
 }
 
-// Received follows a response with a backlog. awaited is set if the consumer's application has waited for it.
-func (m *Member) Received(took time.Duration, awaited bool) {
+// Received follows a response with a backlog. awaited is the part of took for which the application has waited.
+func (m *Member) Received(took, awaited time.Duration) {
 	m.took.Store(int64(took))
-	if awaited && m.hasTurn.Load() {
-		m.pool.progress.Add(1)
+	if m.leads.Load() {
+		m.pool.awaited.Add(int64(awaited))
 	}
 }

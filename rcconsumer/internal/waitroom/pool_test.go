@@ -32,11 +32,11 @@ func TestMemberWaitsForAnEarlierOne(t *testing.T) {
 }
 
 func TestMemberWaitsOnlyWhileAnotherFeedsAWaitingApplication(t *testing.T) {
-	for awaited, want := range map[bool]time.Duration{true: maxPatience, false: maxStandstill} {
+	for awaited, want := range map[time.Duration]time.Duration{Recheck: maxPatience, Recheck / 2: usageWindow} {
 		first, second, r := twoMembers(t)
 		start := r.Now
 		for !asks(second, r) {
-			first.Received(time.Millisecond, awaited)
+			first.Received(Recheck, awaited)
 			r.Now = r.Now.Add(Recheck)
 		}
 		require.Equal(t, want, r.Now.Sub(start))
