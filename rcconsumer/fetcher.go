@@ -326,7 +326,7 @@ func (f *fetcher) send(
 
 	starved := f.c.budget.Starved()
 	result.SentAt = time.Now()
-	resp, memory, err := f.roundTrip(ctx, fetch, req.MaxWait.Value)
+	resp, memory, err := f.roundTrip(ctx, fetch, req.MaxWait.Value, pl.MayDownload())
 	result.EndedAt = time.Now()
 	result.Cancelled = ctx.Err() != nil
 	result.Awaited = f.c.budget.Starved() - starved
@@ -401,7 +401,11 @@ func (f *fetcher) receive(r *fetchplan.Response, result *fetchsched.Result) erro
 	return nil
 }
 
-func (f *fetcher) roundTrip(ctx context.Context, req fetchplan.Request, wait time.Duration) (*kmsg.FetchResponse, *recycle.Buffer, error) {
+func (f *fetcher) roundTrip(ctx context.Context, req fetchplan.Request, wait time.Duration, large bool) (*kmsg.FetchResponse, *recycle.Buffer, error) {
+	if large {
+		f.c.env.Downloading.Add(1)
+		defer f.c.env.Downloading.Add(-1)
+	}
 	defer f.longPolls.end()
 	f.beginRequest(wait)
 	resp, buffer, err := req.Send(ctx, f.c.cl.Broker(int(f.id)), f.c.tap)

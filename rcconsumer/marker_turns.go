@@ -32,6 +32,8 @@ type markerTurns struct {
 	claims  []waitroom.Claim // scratch memory
 	// busySince is when the queue last began with a partition at the end of its log. Until then, there were no records.
 	busySince time.Time
+	// advancedAt is when it began, or a wait in it last ended.
+	advancedAt time.Time
 
 	joinMu sync.Mutex
 	joined []*partition.State
@@ -87,7 +89,12 @@ func (c *Consumer) assignTurns(now time.Time) (recheck time.Duration) {
 		t.busySince = now
 	}
 
+	if wasEmpty || repaid || released > 0 {
+		t.advancedAt = now
+	}
+
 	room, pooled := c.budget.WaitRoom(queued, released)
+	room.Stuck = c.env.LimitsWaits() && now.Sub(t.advancedAt) >= starvingAfter
 	room.Starving = c.starves(now, t.busySince) && slices.ContainsFunc(t.claims, func(c waitroom.Claim) bool { return c.Demand != waitroom.None })
 	c.env.Starving.Store(room.Starving)
 	grants, wanted := waitroom.Assign(t.claims, room)
@@ -135,11 +142,26 @@ func (t *markerTurns) collectLocked(now time.Time, slow bool) (queued, released 
 	t.queue = staying
 
 	slices.SortFunc(t.queue, func(a, b queuedWait) int { return cmp.Compare(a.rank(), b.rank()) })
+	t.listClaimsLocked()
+	return queued, released, repaid
+}
+
+// listClaimsLocked takes a queue in the order of its ranks, and moves each broker's first turn to the front.
+func (t *markerTurns) listClaimsLocked() {
+	var brokers []int32
+	for i := range t.queue {
+		if c := &t.queue[i].claim; c.Demand == waitroom.Turn && !slices.Contains(brokers, c.Broker) {
+			c.Leads = true
+			leader := t.queue[i]
+			copy(t.queue[len(brokers)+1:], t.queue[len(brokers):i])
+			t.queue[len(brokers)] = leader
+			brokers = append(brokers, leader.claim.Broker)
+		}
+	}
 	t.claims = t.claims[:0]
 	for i := range t.queue {
 		t.claims = append(t.claims, t.queue[i].claim.Claim)
 	}
-	return queued, released, repaid
 }
 
 func (t *markerTurns) nextTicket() int64 {

@@ -171,6 +171,60 @@ func TestOtherBacklogsUseUpNoWait(t *testing.T) {
 	}
 }
 
+// The other brokers' responses each take over 5 s, and partition 0 has a broker of its own.
+func TestResponsesInFlightFromOtherBrokersUseUpNoWait(t *testing.T) {
+	const brokers, others = 4, 33
+	plain := plainLog(3, false)
+	rctest.WithEnv(t, brokers, others+1, func(t *testing.T, env *rctest.Env) {
+		env.Stub(0, distantEnd(8, dropped)...)
+		for p := int32(1); p <= others; p++ {
+			require.NoError(t, env.MoveTopicPartition(rctest.Topic, p, 1+p%(brokers-1)))
+			env.StubReplica(p, plain)
+		}
+		require.Equal(t, dropped, awaitFate(t, env.Consumer(rctest.FirstPartitions(others+1), linkOf(env, 4_000_000).Option())))
+	})
+}
+
+// Before the others get their backlogs, partition 0 has had the whole download.
+func TestEarlierTrafficMakesNoThrottleAPartitionsOwn(t *testing.T) {
+	const others, earlier = 23, 200
+	rctest.WithEnv(t, 1, others+1, func(t *testing.T, env *rctest.Env) {
+		stub := env.Stub(0, rctest.BatchesOf(earlier, 1, 250_000, batchtest.None)...)
+		for p := range int32(others) {
+			env.Stub(p + 1)
+		}
+		c := env.Consumer(rctest.FirstPartitions(others + 1))
+		rctest.Read(t, c, earlier)
+
+		throttleEverySecondResponse(env, 4_000_000)
+		plain := plainLog(8, false)
+		for p := range int32(others) {
+			env.StubReplica(p+1, plain)
+		}
+		log := batchtest.Log{recordOf(earlier, 7)}
+		for offset := int64(earlier + 1); offset < earlier+24; offset++ {
+			log = append(log, batchtest.Data(offset, offset).Size(250_000))
+		}
+		env.AppendLog(stub, append(log, batchtest.Abort(earlier+24, 7))...)
+		for rctest.Position(c).Next <= earlier {
+			rctest.Poll(c, time.Second)
+		}
+		require.Zero(t, expiredWaits(c))
+	})
+}
+
+func TestPauseOfTheBrokerUsesUpNoWait(t *testing.T) {
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
+		env.Stub(0, distantEnd(8, dropped)...)
+		c := env.Consumer(rctest.StartAt(0), linkOf(env, 20_000_000).Option())
+		rctest.RequireEmptyPoll(t, c, 150*time.Millisecond)
+		env.Update(func() { env.HangFetch[0] = true })
+		rctest.RequireEmptyPoll(t, c, 9*time.Second)
+		env.Update(func() { env.HangFetch[0] = false })
+		require.Equal(t, dropped, awaitFate(t, c))
+	})
+}
+
 func TestIdleBrokersWithTheOnlySlotUseUpNoWait(t *testing.T) {
 	rctest.WithEnv(t, 3, 3, func(t *testing.T, env *rctest.Env) {
 		env.Stub(0, distantEnd(20, dropped)...)

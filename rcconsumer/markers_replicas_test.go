@@ -132,6 +132,26 @@ func (r *replicaRead) finish(c *rcconsumer.Consumer) {
 	}
 }
 
+// finishPausing is like finish, for a loop that pauses each partition while it handles its records.
+func (r *replicaRead) finishPausing(c *rcconsumer.Consumer, perRecord time.Duration, pollLimit int) {
+	resumeAt := make(map[int32]time.Duration)
+	for !r.done() {
+		require.Less(r.t, r.env.Elapsed(), 10*time.Minute)
+		for _, record := range r.poll(c, 10*time.Millisecond, pollLimit) {
+			if resumeAt[record.Partition] == 0 {
+				c.PauseFetchPartitions(map[string][]int32{rctest.Topic: {record.Partition}})
+			}
+			resumeAt[record.Partition] = max(resumeAt[record.Partition], r.env.Elapsed()) + perRecord
+		}
+		for p, at := range resumeAt {
+			if at <= r.env.Elapsed() {
+				c.ResumeFetchPartitions(map[string][]int32{rctest.Topic: {p}})
+				delete(resumeAt, p)
+			}
+		}
+	}
+}
+
 func (r *replicaRead) downloaded() int { return int(r.link.Traffic().ResponseBytes) }
 
 // downloads returns how often the logs have been downloaded.
@@ -333,23 +353,7 @@ func TestEvictionsRepeatNoWait(t *testing.T) {
 			rctest.WithEnv(t, 1, partitions, func(t *testing.T, env *rctest.Env) {
 				r := newReplicaRead(t, env, testnet.Shape{RoundTrip: time.Millisecond})
 				r.add(partitions, log, insideFirstTxn)
-				c := r.consumer(rcconsumer.BufferBytes(buffer), test.opt)
-				resumeAt := make(map[int32]time.Duration)
-				for !r.done() {
-					require.Less(t, env.Elapsed(), 10*time.Minute)
-					for _, record := range r.poll(c, 10*time.Millisecond, 100) {
-						if resumeAt[record.Partition] == 0 {
-							c.PauseFetchPartitions(map[string][]int32{rctest.Topic: {record.Partition}})
-						}
-						resumeAt[record.Partition] = max(resumeAt[record.Partition], env.Elapsed()) + 10*time.Millisecond
-					}
-					for p, at := range resumeAt {
-						if at <= env.Elapsed() {
-							c.ResumeFetchPartitions(map[string][]int32{rctest.Topic: {p}})
-							delete(resumeAt, p)
-						}
-					}
-				}
+				r.finishPausing(r.consumer(rcconsumer.BufferBytes(buffer), test.opt), 10*time.Millisecond, 100)
 				require.Less(t, r.downloads(), 1.6+3*buffer/float64(r.logBytes)+test.skimmed)
 			})
 		})

@@ -147,6 +147,57 @@ func TestHangingBrokerKeepsNoTurn(t *testing.T) {
 	})
 }
 
+// The first broker takes 100 ms for each response, and the second 1 ms.
+func TestSlowBrokerHoldsUpNoOthersWaits(t *testing.T) {
+	const partitions = 16
+	log := staggered(1, 5000, 400, 800)
+	rctest.WithEnv(t, 2, partitions, func(t *testing.T, env *rctest.Env) {
+		r := newReplicaRead(t, env, nearLink)
+		r.add(partitions, log, 0)
+		r.link.SetDelay(func(req testnet.Request) time.Duration {
+			if req.Address == env.ListenAddrs()[0] {
+				return 100 * time.Millisecond
+			}
+			return 0
+		})
+		c := r.consumer(aTenth...)
+		for p := int32(1); p < partitions; p += 2 {
+			for r.stored[p] < log.End()-1 {
+				r.poll(c, 100*time.Millisecond, 0)
+			}
+		}
+		require.Less(t, env.Elapsed(), 2*time.Second)
+	})
+}
+
+// The live partition keeps the application from starving. In step, the backlogs would need 19 s to fill the room.
+func TestLiveRecordsDelayNoFirstMarker(t *testing.T) {
+	kafkatest.SkipIfShort(t, "moves 50 MB")
+	const partitions = 6
+	rctest.WithEnv(t, 1, partitions+1, func(t *testing.T, env *rctest.Env) {
+		r := newReplicaRead(t, env, testnet.Shape{RoundTrip: time.Millisecond, Bandwidth: 4_000_000})
+		r.add(partitions, staggered(1, 50_000, 240, 240), 0)
+		live := r.addLive()
+		c := r.consumer()
+		for !slices.ContainsFunc(r.poll(c, time.Second, 0), func(r *kgo.Record) bool { return r.Partition < partitions }) {
+			live.check()
+		}
+		require.Less(t, env.Elapsed(), 12*time.Second)
+	})
+}
+
+// The loop pauses each partition while it handles its records.
+func TestPausedPartitionKeepsItsWaitingBatches(t *testing.T) {
+	const partitions = 8
+	log := staggered(8, 5000, 50, 1200)
+	rctest.WithEnv(t, 1, partitions, func(t *testing.T, env *rctest.Env) {
+		r := newReplicaRead(t, env, nearLink)
+		r.add(partitions, log, 0)
+		r.finishPausing(r.consumer(aTenth...), 25*time.Millisecond, 0)
+		require.Less(t, r.downloads(), 2.0)
+	})
+}
+
 // The program handles each partition on a goroutine of its own, at 100 kB a second.
 func TestTurnsDoNotSlowAProgramThatIsTheBottleneck(t *testing.T) {
 	const partitions = 16

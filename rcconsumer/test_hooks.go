@@ -38,9 +38,7 @@ func init() {
 	testhook.SeparateWaitPool = func() kgo.Opt {
 		pool := fetchbuf.NewWaitPool(processWaitBytes)
 		return option{Opt: kgo.WithHooks(), apply: func(o *ownOptions) error {
-			if o.waitPool != nil {
-				o.waitPool = pool
-			}
+			o.processWaitPool = pool
 			return nil
 		}}
 	}

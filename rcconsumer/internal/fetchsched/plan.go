@@ -216,6 +216,9 @@ func (pl *Plan) Dedicated() bool { return pl.probe || pl.scope == MarkerRead || 
 // HasBacklog reports whether a selected partition has a backlog.
 func (pl *Plan) HasBacklog() bool { return pl.backlogs > 0 }
 
+// MayDownload reports whether the response may be large.
+func (pl *Plan) MayDownload() bool { return pl.backlogs+pl.unknownEnds > 0 || pl.lookAhead }
+
 // HasLive reports whether the broker has a live partition. The fetcher must then take a step when
 // the polls reach the next multiple of LiveCheckPolls.
 func (pl *Plan) HasLive() bool { return pl.live || pl.parked }

@@ -31,6 +31,8 @@ type Env struct {
 
 	// Downloaded counts the record bytes of all responses, before they are applied.
 	Downloaded atomic.Int64
+	// Downloading counts the fetchers whose request in flight may have a backlog.
+	Downloading atomic.Int32
 	// Starving is the latest waitroom.Room.Starving.
 	Starving atomic.Bool
 

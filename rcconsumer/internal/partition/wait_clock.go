@@ -11,29 +11,46 @@ import (
 type waitClock struct {
 	earlier earlierWait
 	share   downloadShare
-	// unshared is the time for which the partition has been reading since its latest response.
-	unshared time.Duration
+	reading readingTime
 	// refillsTo is the fetch offset from which it has gone back for batches without room, or 0 once it is there again.
 	refillsTo int64
 }
 
-// downloadShare measures a partition's part of its consumer's download.
-type downloadShare struct {
-	own, all int64 // of about the last shareHorizon bytes
-	counted  int64 // Env.Downloaded at the partition's latest response
+// readingTime is the time for which a partition has been reading since its latest response.
+type readingTime struct {
+	all time.Duration
+	// ofConnection divides that among the connections with a download. Their bytes count only once a response is whole.
+	ofConnection time.Duration
 }
 
-const shareHorizon = 2 * pass.MaxWaitBytes
+func (r *readingTime) add(d time.Duration, connections int32) {
+	r.all += d
+	r.ofConnection += d / time.Duration(max(1, connections))
+}
+
+// maxTimePerMiB bounds the time of a response. A longer one is probably a pause of the broker, and not a download.
+const maxTimePerMiB = 2 * time.Second
+
+// own returns the part of the time that belongs to a response, given its share of the download.
+func (r *readingTime) own(bytes int, share float64) time.Duration {
+	return min(scale(r.all, share), r.ofConnection, scale(maxTimePerMiB, max(1, float64(bytes)/(1<<20))))
+}
+
+func scale(d time.Duration, share float64) time.Duration { return time.Duration(float64(d) * share) }
+
+// downloadShare measures a partition's part of its consumer's download.
+type downloadShare struct {
+	own, all int64 // each earlier response of the partition counts half as much as the next
+	counted  int64 // Env.Downloaded at the latest
+}
 
 // add records a response, and returns its share of the download since the previous one.
 func (s *downloadShare) add(bytes, downloaded int64) float64 {
 	all := max(bytes, downloaded-s.counted)
 	s.counted = downloaded
-	s.own += bytes
-	s.all += all
-	for s.all > shareHorizon {
-		s.own /= 2
-		s.all /= 2
+	if all > 0 {
+		s.own = s.own/2 + bytes
+		s.all = s.all/2 + all
 	}
 	return float64(bytes) / float64(max(1, all))
 }

@@ -52,9 +52,9 @@ func (p *State) runClockLocked(elapsed time.Duration) {
 	clock := &p.wait.clock
 	switch p.waitPaceLocked() {
 	case waitStopped:
-		clock.unshared = 0
+		clock.reading = readingTime{}
 	case waitReading:
-		clock.unshared += elapsed
+		clock.reading.add(elapsed, p.env.Downloading.Load())
 		p.events.WantsSlot = p.env.Budget.LimitsFetches() && p.cursor.Wait().Stalled()
 	case waitThrottled:
 		p.elapseLocked(scale(elapsed, clock.share.recent(p.env.Downloaded.Load())))
@@ -118,10 +118,10 @@ func (p *State) chargeWaitLocked(pr *Response) {
 	if pr.TotalBytes == 0 && pr.Fetcher != nil { // no other partition has displaced its records
 		share = 1
 	}
-	if w.Pending() && clock.unshared > 0 {
-		p.elapseLocked(scale(clock.unshared, share))
+	if w.Pending() && clock.reading.all > 0 {
+		p.elapseLocked(clock.reading.own(len(pr.Part.RecordBatches), share))
 	}
-	clock.unshared = 0
+	clock.reading = readingTime{}
 	if p.cursor.Offset() >= clock.refillsTo {
 		clock.refillsTo = 0
 	}
@@ -132,8 +132,6 @@ func (p *State) elapseLocked(d time.Duration) {
 	earlier.Waited = p.cursor.Wait().Elapse(d)
 	earlier.leaderEpoch = p.leaderEpoch
 }
-
-func scale(d time.Duration, share float64) time.Duration { return time.Duration(float64(d) * share) }
 
 // settleLocked follows an event other than a response with records that may end or redirect a wait.
 func (p *State) settleLocked() {

@@ -55,6 +55,7 @@ func (t *waitTurn) requested(tails bool) {
 // WaitClaim is a waitroom.Claim, and what the owner needs to keep its queue.
 type WaitClaim struct {
 	waitroom.Claim
+	Broker    int32
 	Released  int64 // the part of Queued that has waited
 	Repaid    bool  // its turn is over
 	HasTailed bool  // it has had a request at the end of its log
@@ -103,7 +104,7 @@ func (p *State) Claim(now time.Time) (c WaitClaim, stays bool) {
 		return c, false
 	}
 
-	if c.Demand != waitroom.None {
+	if c.Demand != waitroom.None && !p.paused() { // a loop that pauses for each batch of records would drop them all
 		c.Held = int64(p.cursor.Wait().WaitingBytes())
 	}
 	c.Step = p.stepLocked()
@@ -117,6 +118,7 @@ func (p *State) Claim(now time.Time) (c WaitClaim, stays bool) {
 	if c.Demand == waitroom.Turn && !p.turnSavesDownloadLocked() {
 		c.Demand = waitroom.Link
 	}
+	c.Broker = p.routedTo
 	c.HasTailed = turn.hasTailed
 
 	switch {
@@ -132,10 +134,11 @@ func (p *State) Claim(now time.Time) (c WaitClaim, stays bool) {
 }
 
 // turnSavesDownloadLocked is false if the batches would be downloaded twice in any case: they exceed the whole room, or
-// pauses evict the records that a marker releases.
+// the program pauses partitions. Their records then keep the room, or are evicted.
 func (p *State) turnSavesDownloadLocked() bool {
 	budget := p.env.Budget
-	return p.env.Limits.Share() == 0 && !p.wait.turn.account.Exceeds(budget.WaitCapacity(), budget.TypicalNeed())
+	pauses := p.env.Limits.Share() > 0 || (p.passedAtPause > 0 && p.passedBytesLocked()-p.passedAtPause < pass.MaxWaitBytes)
+	return !pauses && !p.wait.turn.account.Exceeds(budget.WaitCapacity(), budget.TypicalNeed())
 }
 
 func (p *State) canReadOnLocked(now time.Time) bool {

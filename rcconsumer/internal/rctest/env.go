@@ -123,7 +123,7 @@ func NewEnv(t *testing.T, brokers int, partitions int32, settle func(), opts ...
 // Options returns the options that connect a client to the cluster.
 func (env *Env) Options() []kgo.Opt {
 	return []kgo.Opt{
-		kgo.SeedBrokers(env.ListenAddrs()...), kgo.Dialer(env.net.DialContext), kgo.MetadataMinAge(100 * time.Millisecond), env.process.Option(),
+		kgo.SeedBrokers(env.ListenAddrs()...), kgo.Dialer(env.net.DialContext), kgo.MetadataMinAge(100 * time.Millisecond), env.process.Option(), env.waitPool,
 		kgo.DisableClientMetrics(), // the KIP-714 compressors take longer to create than most tests take to run
 	}
 }
@@ -131,7 +131,7 @@ func (env *Env) Options() []kgo.Opt {
 // Consumer returns a Consumer that is closed when the test ends.
 func (env *Env) Consumer(opts ...kgo.Opt) *rcconsumer.Consumer {
 	env.T.Helper()
-	c, err := rcconsumer.New(append(append(env.Options(), opts...), env.waitPool)...)
+	c, err := rcconsumer.New(append(env.Options(), opts...)...)
 	require.NoError(env.T, err)
 	env.T.Cleanup(c.Close)
 	return c

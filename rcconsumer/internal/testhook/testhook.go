@@ -18,7 +18,7 @@ var (
 	HoldsRanges func(c Consumer) bool
 	// InProcess returns an option that replaces the process-wide state of read-ahead, with memory of its own.
 	InProcess func(*neighbour.Process) kgo.Opt
-	// SeparateWaitPool returns an option that replaces the process-wide room for waits. It must follow PrefetchBytes.
+	// SeparateWaitPool returns an option that replaces the process-wide room for waits. It must precede PrefetchBytes.
 	SeparateWaitPool func() kgo.Opt
 	// TinyPrefetch is PrefetchBytes with responses of n bytes, for small logs.
 	TinyPrefetch func(n int64) kgo.Opt

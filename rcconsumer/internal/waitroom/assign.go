@@ -44,6 +44,8 @@ type Claim struct {
 	Need int64
 	// Slides is set if its latest response has also decided batches, as if transactions overlap.
 	Slides bool
+	// Leads is set for the first Turn of each broker. It always has one, or a slow broker would leave the others idle.
+	Leads bool
 	// ReadsAhead is set if read-ahead fetches it. Without a turn, it would drop the ranges of that too.
 	ReadsAhead bool
 }
@@ -56,6 +58,8 @@ type Room struct {
 	Capacity int64 // the same, with no waiting batches either
 	// Typical is a recent Need of any partition, or 0.
 	Typical int64
+	// Stuck is set if no wait has ended for long. Each broker's first wait then has its connection alone.
+	Stuck bool
 	// Starving is set if the application has had no records for long. The first wait then gets the whole link.
 	Starving bool
 }
@@ -98,8 +102,12 @@ func (c *Claim) Wants(typical int64) (bytes int64, known bool) {
 // Assign returns a grant for each claim of the queue. wanted is the room that the turns will probably take.
 func Assign(queue []Claim, room Room) (grants []Grant, wanted int64) {
 	grants = make([]Grant, len(queue))
-	if room.Starving {
-		queue = onlyOne(queue)
+	switch {
+	case room.Starving:
+		chosen := firstToRead(queue)
+		queue = only(queue, func(i int) bool { return i == chosen })
+	case room.Stuck:
+		queue = only(queue, func(i int) bool { return queue[i].Leads || queue[i].Demand != Turn })
 	}
 	wanted, spare := admit(queue, grants, room)
 	size(queue, grants, room, spare)
@@ -107,19 +115,23 @@ func Assign(queue []Claim, room Room) (grants []Grant, wanted int64) {
 	return grants, wanted
 }
 
-// onlyOne returns a queue in which one claim has a demand, apart from those of read-ahead.
-func onlyOne(queue []Claim) []Claim {
-	chosen := slices.IndexFunc(queue, func(c Claim) bool { return c.Demand == Urgent })
-	if chosen < 0 {
-		chosen = slices.IndexFunc(queue, func(c Claim) bool { return c.Demand != None })
+// firstToRead prefers a partition that was live. It returns -1 if none has a demand.
+func firstToRead(queue []Claim) int {
+	if i := slices.IndexFunc(queue, func(c Claim) bool { return c.Demand == Urgent }); i >= 0 {
+		return i
 	}
-	queue = slices.Clone(queue)
-	for i := range queue {
-		if i != chosen && !queue[i].ReadsAhead {
-			queue[i].Demand = None
+	return slices.IndexFunc(queue, func(c Claim) bool { return c.Demand != None })
+}
+
+// only returns a queue in which the other claims have no demand, apart from those of read-ahead.
+func only(queue []Claim, keeps func(i int) bool) []Claim {
+	kept := slices.Clone(queue)
+	for i := range kept {
+		if !keeps(i) && !kept[i].ReadsAhead {
+			kept[i].Demand = None
 		}
 	}
-	return queue
+	return kept
 }
 
 // admit chooses the turns. spare is the room that none of them wants.
@@ -143,7 +155,7 @@ func admit(queue []Claim, grants []Grant, room Room) (wanted, spare int64) {
 			wants = 0
 			grants[i].Skims = true
 		case c.Demand == Urgent:
-		case first:
+		case first, c.Leads:
 			first = false
 		case wants <= free, known && wants <= free+later && c.Held+wants <= needed:
 			// On a guess, no other partition drops its batches: this one might soon have to drop its own.
@@ -234,7 +246,7 @@ func makeRoom(queue []Claim, grants []Grant, room Room) {
 			continue
 		case c.Step <= free:
 			g.Bytes = max(c.Step, min(g.Bytes, free/2)) // the response itself can take room too
-		case c.Demand == Urgent, first && c.Step > free+pollsHelp:
+		case c.Demand == Urgent, (first || c.Leads) && c.Step > free+pollsHelp:
 			g.Bytes = c.Step
 			g.Skims = true
 		default:
