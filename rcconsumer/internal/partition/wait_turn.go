@@ -5,6 +5,7 @@ import (
 
 	"example.com/readcommitted/internal/pass"
 	"example.com/readcommitted/rcconsumer/internal/cursor"
+	"example.com/readcommitted/rcconsumer/internal/fetchbuf"
 	"example.com/readcommitted/rcconsumer/internal/readahead"
 	"example.com/readcommitted/rcconsumer/internal/waitroom"
 )
@@ -138,7 +139,8 @@ func (p *State) Claim(now time.Time) (c WaitClaim, stays bool) {
 func (p *State) turnSavesDownloadLocked() bool {
 	budget := p.env.Budget
 	pauses := p.env.Limits.Share() > 0 || (p.passedAtPause > 0 && p.passedBytesLocked()-p.passedAtPause < pass.MaxWaitBytes)
-	return !pauses && !p.wait.turn.account.Exceeds(budget.WaitCapacity(), budget.TypicalNeed())
+	room := budget.WaitCapacity() - fetchbuf.OwnUndecidedBytes - p.stepLocked()
+	return !pauses && !p.wait.turn.account.Exceeds(room, budget.TypicalNeed())
 }
 
 func (p *State) canReadOnLocked(now time.Time) bool {
@@ -160,22 +162,47 @@ func (p *State) Grant(g waitroom.Grant) (wake int32) {
 	case claimDeferred: // the time of a slow or throttled response must still count if it has had a turn, and only then
 	}
 
-	w, before := p.cursor.Wait(), p.cursor.Request()
 	switch {
-	case g.Drops && w.WaitingBytes() > 0:
-		w.GiveWay()
-		turn.account.GaveWay()
-		p.cursor.Supersede()
-	case g.Turn && !g.Skims && w.CanRefill() && turn.account.Refill():
-		p.wait.clock.refillsTo = max(p.wait.clock.refillsTo, before.Offset)
-		w.Refill()
-		p.cursor.Supersede()
+	case g.Drops:
+		p.giveWayLocked()
+	case g.Turn && !g.Skims:
+		p.refillLocked()
 	}
-	p.cursor.Redirected(before)
 	if !gained {
 		return NoLeader
 	}
 	return p.routedTo
+}
+
+func (p *State) giveWayLocked() {
+	if p.cursor.Wait().WaitingBytes() == 0 {
+		return
+	}
+	before := p.cursor.Request()
+	p.cursor.Wait().GiveWay()
+	p.wait.turn.account.GaveWay()
+	p.redirectLocked(before)
+}
+
+// redirectLocked makes the requests in flight stale. Read-ahead keeps its measure of the backlog, unlike after a seek.
+func (p *State) redirectLocked(before cursor.Request) {
+	measured := p.ahead.gen == p.cursor.Gen()
+	p.cursor.Supersede()
+	p.cursor.Redirected(before)
+	if measured {
+		p.ahead.gen = p.cursor.Gen()
+	}
+}
+
+// refillLocked has a skim go back for the batches that it has not kept, if that is worthwhile.
+func (p *State) refillLocked() {
+	if !p.cursor.Wait().CanRefill() || !p.wait.turn.account.Refill() {
+		return
+	}
+	before := p.cursor.Request()
+	p.wait.clock.refillsTo = max(p.wait.clock.refillsTo, before.Offset)
+	p.cursor.Wait().Refill()
+	p.redirectLocked(before)
 }
 
 // awaitsTurnLocked reports whether the partition stays out of requests for the sake of other waits.
@@ -187,6 +214,21 @@ func (p *State) awaitsTurnLocked() bool {
 	}
 	// Hundreds of partitions that have yet to begin would take the link from the first wait too.
 	return p.env.Starving.Load() && p.stats.FetchedBytes == 0 && !p.liveLocked()
+}
+
+// takeTurnAheadLocked reports whether read-ahead may have the partition. A short wait gets a turn for that: all streams
+// together fit the room, and with only the few that have a turn, the extra connections would be idle.
+func (p *State) takeTurnAheadLocked(streams int) bool {
+	if !p.awaitsTurnLocked() {
+		return true
+	}
+	budget, turn := p.env.Budget, &p.wait.turn
+	if p.env.Starving.Load() || budget.TypicalNeed() == 0 || turn.account.Exceeds(budget.WaitCapacity()/int64(streams), budget.TypicalNeed()) {
+		return false
+	}
+	turn.grant = unasked
+	p.refillLocked()
+	return true
 }
 
 // lacksTurnLocked is like awaitsTurnLocked, but false if the partition keeps its turn and only waits for polls.

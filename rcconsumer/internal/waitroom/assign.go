@@ -157,7 +157,7 @@ func admit(queue []Claim, grants []Grant, room Room) (wanted, spare int64) {
 		case c.Demand == Urgent:
 		case first, c.Leads:
 			first = false
-		case wants <= free, known && wants <= free+later && c.Held+wants <= needed:
+		case wants <= free, known && wants <= free+later && (c.Held+wants <= needed || c.ReadsAhead):
 			// On a guess, no other partition drops its batches: this one might soon have to drop its own.
 		default:
 			continue
