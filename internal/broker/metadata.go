@@ -14,6 +14,7 @@ const minReliableEpochs = 9
 
 // Cluster is a Metadata response.
 type Cluster struct {
+	ID      string           // empty if the response has none
 	Brokers []int32          // the live ones
 	Topics  map[string]Topic // has an entry for each topic that was requested by name
 }
@@ -78,6 +79,9 @@ func requestMetadata(ctx context.Context, to kmsg.Requestor, req *kmsg.MetadataR
 	}
 	DropUnreliableEpochs(resp)
 	cluster := Cluster{Topics: make(map[string]Topic, len(resp.Topics))}
+	if resp.ClusterID != nil {
+		cluster.ID = *resp.ClusterID
+	}
 	for _, b := range resp.Brokers {
 		cluster.Brokers = append(cluster.Brokers, b.NodeID)
 	}

@@ -2,9 +2,9 @@ package txns
 
 import (
 	"math"
-	"slices"
 	"strings"
 	"sync"
+	"time"
 	"unicode/utf16"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -25,6 +25,8 @@ import (
 //   - A Prepare state can be in the log although its append has timed out. The coordinator then goes on as if it were
 //     not there, and may end the transaction the other way. It logs a Complete state only after the markers.
 //   - When the epochs run out, the Complete state has a new producer ID. So states are matched by transactional ID.
+//   - A restored partition has the producer IDs of another cluster, which local producers can have too. So a history
+//     that has ended after the producer's next marker in that partition is of another transaction.
 //
 // Source: TransactionCoordinator.endTransaction, TransactionMetadata.prepareComplete.
 
@@ -65,7 +67,38 @@ const (
 	NotEnded    Doubt = StateTopic + " does not show the end of the transaction"
 	NotAdded    Doubt = "the transaction of that epoch did not include this partition"
 	Conflicting Doubt = StateTopic + " has conflicting states for that producer"
+	TooYoung    Doubt = "the history of that producer ID and epoch is younger than the producer's next marker, as if the partition was restored from another cluster"
+	Ambiguous   Doubt = "the partition has two transactions with that producer ID and epoch"
+	TooLong     Doubt = "the part of the history that a lookup may download has no proof"
 )
+
+// NotMarked is the time of a next marker that has not been written.
+const NotMarked = math.MaxInt64 / 2
+
+// clockSkew is the tolerated difference between the clocks of two brokers.
+const clockSkew = 5 * time.Second
+
+// ending is what the history shows of a transaction, for all its partitions.
+type ending struct {
+	Result
+	partitions map[TopicPartition]bool
+	endedAt    int64 // in Unix milliseconds
+	// passed is set if a later epoch has begun, so that further states would change nothing.
+	passed bool
+}
+
+// in returns the result for one partition. markedAt is the timestamp of the producer's next marker there.
+func (e ending) in(tp TopicPartition, markedAt int64) Result {
+	switch {
+	case e.Doubt != "":
+		return e.Result
+	case e.endedAt > markedAt+clockSkew.Milliseconds():
+		return Result{Doubt: TooYoung}
+	case !e.partitions[tp]:
+		return Result{TransactionalID: e.TransactionalID, Doubt: NotAdded}
+	}
+	return e.Result
+}
 
 // History finds the outcomes of some transactions in [StateTopic]. Its memory follows their number, and not the size of
 // that topic. It is safe for concurrent use.
@@ -78,7 +111,8 @@ type History struct {
 // producerHistory has the wanted epochs of a producer ID.
 type producerHistory struct {
 	transactionalID string
-	shared          bool // two transactional IDs have the producer ID, as after a restore
+	shared          bool  // two transactional IDs have the producer ID, as after a restore
+	lastEpoch       int16 // the highest so far
 	epochs          map[int16]*epochHistory
 }
 
@@ -88,7 +122,8 @@ type epochHistory struct {
 	epoch      int16
 	doubt      Doubt
 	prepared   kmsg.TransactionState   // of the latest Prepare state
-	included   map[TopicPartition]bool // for each wanted partition
+	included   map[TopicPartition]bool // by that state
+	latestAt   int64                   // the timestamp of its latest state
 }
 
 // idHistory follows the states of a transactional ID.
@@ -111,45 +146,45 @@ func NewHistory(wanted []Unmarked) *History {
 			p = &producerHistory{epochs: make(map[int16]*epochHistory)}
 			h.producers[u.ProducerID] = p
 		}
-		if p.epochs[u.ProducerEpoch] == nil {
-			p.epochs[u.ProducerEpoch] = &epochHistory{
-				producerID: u.ProducerID, epoch: u.ProducerEpoch, doubt: NoHistory, included: make(map[TopicPartition]bool),
-			}
-		}
-		p.epochs[u.ProducerEpoch].included[u.TopicPartition] = false
+		p.epochs[u.ProducerEpoch] = &epochHistory{producerID: u.ProducerID, epoch: u.ProducerEpoch, doubt: NoHistory}
 	}
 	return h
 }
 
-// Result returns what is known of one of the transactions that [NewHistory] got.
-func (h *History) Result(u Unmarked) Result {
+// Result returns what is known of one of the transactions that [NewHistory] got. markedAt is the timestamp of its
+// producer's next marker in that partition, or [NotMarked].
+func (h *History) Result(u Unmarked, markedAt int64) Result {
+	return h.ending(u).in(u.TopicPartition, markedAt)
+}
+
+func (h *History) ending(u Unmarked) ending {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	p := h.producers[u.ProducerID]
-	e := p.epochs[u.ProducerEpoch]
-	switch {
-	case p.shared:
-		return Result{Doubt: Conflicting}
-	case e.doubt != "":
-		return Result{TransactionalID: p.transactionalID, Doubt: e.doubt}
-	case !e.included[u.TopicPartition]:
-		return Result{TransactionalID: p.transactionalID, Doubt: NotAdded}
+	if p.shared {
+		return ending{Result: Result{Doubt: Conflicting}}
 	}
-	return Result{TransactionalID: p.transactionalID, Committed: e.prepared == kmsg.TransactionStatePrepareCommit}
+	e := p.epochs[u.ProducerEpoch]
+	committed := e.doubt == "" && e.prepared == kmsg.TransactionStatePrepareCommit
+	return ending{
+		Result:     Result{TransactionalID: p.transactionalID, Doubt: e.doubt, Committed: committed},
+		partitions: e.included, endedAt: e.latestAt, passed: e.doubt == NoHistory && p.lastEpoch > e.epoch,
+	}
 }
 
 // StateReader takes the records of one partition of [StateTopic].
 type StateReader struct {
-	history *History
-	next    int64
-	gaps    int64 // the places so far at which a state may be missing
+	history   *History
+	next      int64
+	timestamp int64 // of the latest record
+	gaps      int64 // the places so far at which a state may be missing
 }
 
 // NewReader returns a reader for a partition.
 func (h *History) NewReader() *StateReader { return &StateReader{history: h} }
 
 // Add takes the next record. It keeps neither key nor value.
-func (r *StateReader) Add(offset int64, key, value []byte) {
+func (r *StateReader) Add(offset, timestamp int64, key, value []byte) {
 	var k kmsg.TxnMetadataKey
 	var v kmsg.TxnMetadataValue
 	// A tombstone has no value. It follows only an ended transaction, and the ID then gets a new producer.
@@ -158,6 +193,7 @@ func (r *StateReader) Add(offset int64, key, value []byte) {
 		r.gaps++
 	}
 	r.next = offset + 1
+	r.timestamp = timestamp
 	if readable && value != nil {
 		r.history.add(r, k.TransactionalID, &v)
 	}
@@ -177,6 +213,9 @@ func (h *History) add(r *StateReader, transactionalID string, v *kmsg.TxnMetadat
 		p.shared = true
 		p = nil
 	}
+	if p != nil {
+		p.lastEpoch = max(p.lastEpoch, v.ProducerEpoch)
+	}
 	if id == nil && p != nil {
 		id = &idHistory{}
 		h.byID[p.transactionalID] = id
@@ -194,6 +233,7 @@ func (id *idHistory) add(r *StateReader, p *producerHistory, v *kmsg.TxnMetadata
 	id.reader = r
 	id.gaps = r.gaps
 	if e := id.open; e != nil {
+		e.latestAt = r.timestamp
 		e.doubt = e.apply(v, id.intactFrom <= int(e.epoch))
 		if e.doubt != NotEnded {
 			id.open = nil
@@ -239,10 +279,12 @@ func (e *epochHistory) apply(v *kmsg.TxnMetadataValue, intact bool) Doubt {
 		return Compacted
 	case prepares && v.ProducerEpoch > e.epoch:
 		e.prepared = v.State
-		for tp := range e.included {
-			e.included[tp] = slices.ContainsFunc(v.Topics, func(t kmsg.TxnMetadataValueTopic) bool {
-				return t.Topic == tp.Topic && slices.Contains(t.Partitions, tp.Partition)
-			})
+		e.included = make(map[TopicPartition]bool)
+		for _, t := range v.Topics {
+			topic := strings.Clone(t.Topic)
+			for _, partition := range t.Partitions {
+				e.included[TopicPartition{topic, partition}] = true
+			}
 		}
 		return NotEnded
 	case v.State == kmsg.TransactionStateCompleteCommit && e.prepared == kmsg.TransactionStatePrepareCommit,

@@ -23,10 +23,10 @@ func readStates(t *testing.T, h *History, states string) {
 		case "gap":
 			continue
 		case "junk":
-			r.Add(int64(offset), key.AppendTo(nil), []byte{0})
+			r.Add(int64(offset), int64(offset)*1000, key.AppendTo(nil), []byte{0})
 			continue
 		case "tombstone":
-			r.Add(int64(offset), key.AppendTo(nil), nil)
+			r.Add(int64(offset), int64(offset)*1000, key.AppendTo(nil), nil)
 			continue
 		}
 		parts := strings.Split(word, ":")
@@ -47,7 +47,7 @@ func readStates(t *testing.T, h *History, states string) {
 				v.Version = 2
 			}
 		}
-		r.Add(int64(offset), key.AppendTo(nil), v.AppendTo(nil))
+		r.Add(int64(offset), int64(offset)*1000, key.AppendTo(nil), v.AppendTo(nil))
 	}
 }
 
@@ -97,9 +97,18 @@ func TestHistoryProvesAnOutcomeOrNone(t *testing.T) {
 			u := Unmarked{TopicPartition: TopicPartition{"orders", 0}, ProducerID: 7, ProducerEpoch: 3}
 			h := NewHistory([]Unmarked{u})
 			readStates(t, h, tt.states)
-			require.Equal(t, tt.want, h.Result(u))
+			require.Equal(t, tt.want, h.Result(u, NotMarked))
 		})
 	}
+}
+
+func TestHistoryAfterTheNextMarkerIsNoProof(t *testing.T) {
+	u := Unmarked{TopicPartition: TopicPartition{"orders", 0}, ProducerID: 7, ProducerEpoch: 3}
+	h := NewHistory([]Unmarked{u})
+	readStates(t, h, "Empty:3 Ongoing:3 PrepareCommit:4 CompleteCommit:4")
+	const endedAt = 3000
+	require.True(t, h.Result(u, endedAt-clockSkew.Milliseconds()).Committed)
+	require.Equal(t, Result{Doubt: TooYoung}, h.Result(u, endedAt-clockSkew.Milliseconds()-1))
 }
 
 func TestHistoryKeepsOnlyTheWantedProducers(t *testing.T) {
@@ -107,7 +116,7 @@ func TestHistoryKeepsOnlyTheWantedProducers(t *testing.T) {
 	r := h.NewReader()
 	for i := range int64(1000) {
 		key, value := kmsg.TxnMetadataKey{TransactionalID: fmt.Sprint(i)}, kmsg.TxnMetadataValue{ProducerID: i % 500}
-		r.Add(i, key.AppendTo(nil), value.AppendTo(nil))
+		r.Add(i, 0, key.AppendTo(nil), value.AppendTo(nil))
 	}
 	require.Len(t, h.byID, 1)
 }

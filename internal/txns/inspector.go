@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
 const (
@@ -31,6 +32,10 @@ type Inspector struct {
 	Client *kgo.Client
 	// RequestTimeout raises the limit of each request above 5 seconds.
 	RequestTimeout time.Duration
+	// FetchFrom, if set, returns the connection for a Fetch. The client's own may be busy with a long poll.
+	FetchFrom func(broker int32) (kmsg.Requestor, error)
+	// LookupBytes, if set, replaces DefaultLookupBytes.
+	LookupBytes int64
 	// AssumeAllIDsVisible skips the check that the client may describe every
 	// transactional ID.
 	AssumeAllIDsVisible bool

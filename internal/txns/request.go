@@ -59,6 +59,7 @@ func (in *Inspector) node(id int32) kmsg.Requestor {
 var requiredACLs = map[kmsg.Key]string{
 	kmsg.Metadata:             "DESCRIBE on the topic",
 	kmsg.ListOffsets:          "DESCRIBE on the topic",
+	kmsg.Fetch:                "READ on the topic",
 	kmsg.DescribeProducers:    "READ on the topic",
 	kmsg.DescribeTransactions: "DESCRIBE on the transactional ID",
 	kmsg.DescribeACLs:         "DESCRIBE on the cluster",

@@ -64,7 +64,7 @@ func (lt *liveTopic) findOutcomes(ctx context.Context, topic string, unmarked []
 	history := txns.NewHistory(wanted)
 	err := lt.readHistory(ctx, history, slices.Compact(producerIDs))
 	for _, u := range unmarked {
-		result := history.Result(u.key(topic))
+		result := history.Result(u.key(topic), txns.NotMarked)
 		// The unread part may have the missing states.
 		if err != nil && (result.Doubt == txns.NoHistory || result.Doubt == txns.NotEnded) {
 			result.Doubt = txns.Doubt("cannot read " + cli.OneLine(err.Error()))
@@ -123,7 +123,7 @@ func newHistoryCursor(p *leader.Partition, states *txns.StateReader, bar *progre
 	batches := batchReader{end: p.HW, epoch: p.LeaderEpoch, add: func(b *segment.Batch) error {
 		records, err := b.Decode(cur.Next)
 		for _, r := range records {
-			states.Add(r.Offset, r.Key, r.Value)
+			states.Add(r.Offset, b.MaxTimestamp(), r.Key, r.Value)
 		}
 		return err
 	}}
