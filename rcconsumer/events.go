@@ -1,8 +1,10 @@
 package rcconsumer
 
 import (
+	"context"
 	"time"
 
+	"example.com/readcommitted/internal/stated"
 	"example.com/readcommitted/rcconsumer/internal/kgoopt"
 	"example.com/readcommitted/rcconsumer/internal/partition"
 	"example.com/readcommitted/rcconsumer/internal/topicid"
@@ -70,13 +72,19 @@ func (c *Consumer) reportEvents(k partition.Key, ev *partition.Events) {
 			c.report.anomaly(Anomaly(a))
 		}
 		for _, entry := range ev.Scan.Stated {
-			c.report.statedOutcome(entry)
+			c.report.entryOnce(stated.UsedMessage, entry)
+		}
+		for _, entry := range ev.Scan.Overruled {
+			c.report.entryOnce(stated.OverruledMessage, entry)
 		}
 		if u := ev.Scan.Unconfirmed; u != nil {
 			c.report.missingMarker(Anomaly{
 				Kind: AnomalyKindUnmarked, Topic: k.Topic, Partition: k.Partition, Offset: u.BaseOffset, ProducerID: u.ProducerID, Detail: u.Reason,
 			})
 		}
+	}
+	if ev.Found != nil {
+		c.report.entryOnce(stated.FoundMessage, *ev.Found)
 	}
 	if ev.Hold != nil {
 		c.report.hold(k, ev.Hold)
@@ -111,6 +119,12 @@ func (c *Consumer) dispatch(p *partition.State, ev *partition.Events) {
 	}
 	if ev.Waits {
 		c.timeWait(p)
+	}
+	if s := ev.Search; s != nil {
+		c.spawnIfOpen(func(ctx context.Context) { c.findOutcome(ctx, p, s) })
+	}
+	if check := ev.HoldCheck; check != nil {
+		c.spawnIfOpen(func(ctx context.Context) { c.checkHeldRecords(ctx, p, check) })
 	}
 	if ev.Queues {
 		c.markerTurns.join(p)

@@ -153,6 +153,9 @@ const (
 	// CauseNoMarker means that a batch has waited two seconds for a marker that is not in the log, under
 	// [RequireMarkers]. The broker's LSO is too high, or it has lost or removed the marker. The consumer keeps looking.
 	CauseNoMarker Cause = "no_marker"
+	// CauseOutcomeLookup means that a partition waits at a transaction whose marker was never written, while the
+	// consumer looks up its outcome. After at most 30 seconds it goes on, or is held; see [Position.Hold].
+	CauseOutcomeLookup Cause = "outcome_lookup"
 	// CauseStopped means that an error has stopped a partition until SetOffsets is
 	// called. For a missing marker, see [Position.Hold].
 	CauseStopped Cause = "partition_stopped"

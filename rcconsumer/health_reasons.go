@@ -227,6 +227,7 @@ var causeSummaries = []struct {
 	{CauseUnreadable, "unreadable data"},
 	{CauseNoData, "the broker returns no records below the end offset"},
 	{CauseNoMarker, "records wait for a transaction marker that is not in the log"},
+	{CauseOutcomeLookup, "records wait for the outcome of a transaction without a marker"},
 	{CauseStopped, "partition stopped"},
 	{CauseNotPolled, "buffered records are not being polled"},
 	{CauseBlocked, "blocked by an open transaction"},

@@ -14,6 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"example.com/readcommitted/internal/stated"
 	"example.com/readcommitted/internal/testkit/batchtest"
@@ -187,6 +188,64 @@ func TestStatedOutcomeDecidesOnlyItsTransaction(t *testing.T) {
 			})
 		}
 	}
+}
+
+// The log is healthy, as after the topic of an entry was recreated. Producer 1 aborts offsets 0 and 1, and commits 3 and 4.
+func TestMarkerOverrulesAStatedOutcome(t *testing.T) {
+	modes := map[string][]kgo.Opt{"default": nil, "RequireMarkers": {requireMarkers}, "TrustAbortedList": {trustList}}
+	for name, opts := range modes {
+		for value, overruled := range map[string]int{"t/0@0-1:1=commit,t/0@3-4:1=abort": 2, "t/0@0-9:1=commit": 1, "t/0@0-1:1=abort": 0} {
+			for batches := range 2 {
+				if name == "TrustAbortedList" && batches > 0 { // it reaches only the markers of the same response
+					continue
+				}
+				t.Run(fmt.Sprint(name, " ", value, " ", batches), func(t *testing.T) {
+					t.Setenv(stated.Variable, value)
+					rctest.WithSerialEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
+						r := batchtest.Log{recordOf(0, 1), recordOf(1, 1), batchtest.Abort(2, 1), recordOf(3, 1), recordOf(4, 1), batchtest.Commit(5, 1), batchtest.Data(6, 6)}
+						stub := env.Stub(0, r...)
+						env.Update(func() {
+							stub.MaxBatches = batches
+							stub.Distort = listsOnlyBelow(3, batchtest.Aborted(1, 0))
+						})
+						var warnings rctest.WarningLog
+						c := env.Consumer(append(opts, rctest.StartAt(0), kgo.WithLogger(&warnings))...)
+						require.Equal(t, []int64{3, 4, 6}, rctest.ReadOffsets(t, c, 3))
+						require.ElementsMatch(t, slices.Repeat([]string{stated.OverruledMessage}, overruled), warnings.Lines())
+					})
+				})
+			}
+		}
+	}
+}
+
+// listsOnlyBelow gives a list to the responses that begin below an offset.
+func listsOnlyBelow(end int64, list []kmsg.FetchResponseTopicPartitionAbortedTransaction) rctest.Distortion {
+	return func(f rctest.PartitionFetch, serve rctest.Serve) *kmsg.FetchResponseTopicPartition {
+		response := serve(f.Offset)
+		if f.Offset < end {
+			response.AbortedTransactions = list
+		}
+		return response
+	}
+}
+
+// A list ends the wait for an abort after 1 MiB. An entry that would return the records must not decide there.
+func TestStatedCommitWaitsForADistantAbortMarker(t *testing.T) {
+	const batches = 80
+	t.Setenv(stated.Variable, "t/0@0-999:1=commit")
+	rctest.WithSerialEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
+		var aborted batchtest.Log
+		for offset := range int64(batches) {
+			aborted = append(aborted, recordOf(offset, 1).Each(func(r batchtest.Record) batchtest.Record {
+				r.Value = make([]byte, 100_000)
+				return r
+			}))
+		}
+		stub := env.Stub(0, append(aborted, batchtest.Abort(batches, 1), batchtest.Data(batches+1, batches+1))...)
+		env.Update(func() { stub.Aborted = batchtest.Aborted(1, 0) })
+		require.Equal(t, []int64{batches + 1}, rctest.ReadOffsets(t, env.Consumer(rctest.StartAt(0), kgo.WithLogger(new(rctest.WarningLog))), 1))
+	})
 }
 
 func TestStatedOutcomeHidesNoOtherMissingMarker(t *testing.T) {

@@ -48,6 +48,9 @@ type TopicTotals struct {
 	// ExpiredWaits counts the transactions whose wait for a marker a limit has ended, once for each
 	// partition. Their records were returned on the word of the broker's list alone.
 	ExpiredWaits int64
+	// FoundOutcomes counts the transactions without a marker that their coordinator's history has decided,
+	// once for each partition. Other clients may have got them wrong.
+	FoundOutcomes int64
 }
 
 // Metrics returns a snapshot for a metrics exporter, such as package rcprom. It

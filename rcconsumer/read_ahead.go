@@ -47,15 +47,17 @@ func (c *Consumer) aheadLimits() readahead.Limits {
 	return readahead.NewLimits(c.aheadConnections(), request, min(int64(set.Response), c.cfg.bufferBytes/2))
 }
 
+// connectionOptions returns those for an extra connection to a broker.
+func (c *Consumer) connectionOptions(meta kgo.BrokerMetadata) []kgo.Opt {
+	return kgoopt.ConnectionOptions(c.ctx, c.cfg.optionSource, c.cfg.kgoHooks, meta)
+}
+
 func (c *Consumer) setUpReadAhead() {
 	cfg := &c.cfg
 	c.aheadEnv = aheadfetch.Env{
 		Budget: c.budget, Pool: cfg.aheadPool, Process: cfg.process, Logins: c.logins, Tap: c.tap,
 		Connection: cfg.connection, Request: cfg.requestOptions(),
 		Connections: c.aheadConnections, Limits: c.aheadLimits, RoundTrip: c.monitor.RoundTrip, LastPoll: c.activity.lastPoll, Broker: c.brokerMetadata,
-		ClientOptions: func(meta kgo.BrokerMetadata) []kgo.Opt {
-			return kgoopt.ConnectionOptions(c.ctx, cfg.optionSource, cfg.kgoHooks, meta)
-		},
-		Go: c.spawn, GoIfOpen: c.spawnIfOpen, DecodeAhead: c.decodeAhead, Log: c.report.log,
+		ClientOptions: c.connectionOptions, Go: c.spawn, GoIfOpen: c.spawnIfOpen, DecodeAhead: c.decodeAhead, Log: c.report.log,
 	}
 }

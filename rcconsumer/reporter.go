@@ -17,9 +17,9 @@ type reporter struct {
 	cfg         *config
 	hasPollHook bool // it spares each poll the type assertions
 
-	losses       lossCounts
-	defaultLog   defaultLog
-	usedOutcomes sync.Map // its keys are of type stated.Outcome
+	losses        lossCounts
+	defaultLog    defaultLog
+	loggedEntries sync.Map // its keys are a message and an entry
 }
 
 func (r *reporter) pollStart(ctx context.Context) {
@@ -72,9 +72,9 @@ func (r *reporter) hold(k partition.Key, err error) {
 	r.warnAlways("hold", "a partition is held at a missing transaction marker; the others go on", "topic", k.Topic, "partition", k.Partition, "err", err)
 }
 
-func (r *reporter) statedOutcome(entry stated.Outcome) {
-	if _, logged := r.usedOutcomes.LoadOrStore(entry, true); !logged {
-		r.warnAlways("stated outcome", stated.UsedMessage, "entry", entry.String())
+func (r *reporter) entryOnce(message string, entry stated.Outcome) {
+	if _, logged := r.loggedEntries.LoadOrStore(message+entry.String(), true); !logged {
+		r.warnAlways("stated outcome", message, "entry", entry.String())
 	}
 }
 

@@ -24,6 +24,23 @@ groups:
           summary: A partition of {{ $labels.topic }} is held at a missing transaction marker. Run `rcc count` to find the outcome.
           runbook: docs/runbook.md#kafkamarkermissing
 
+      # This consumer is exact, so nothing is urgent.
+      - alert: KafkaOutcomeFound
+        expr: |
+          increase(rcconsumer_outcomes_found_total[15m]) > 0
+          or max_over_time((
+            rcconsumer_outcomes_found_total > 0
+            and ignoring (topic) time() - rcconsumer_start_timestamp_seconds < 300
+          )[10m:5s])
+          or (
+            rcconsumer_outcomes_found_total > 0
+            unless rcconsumer_outcomes_found_total == last_over_time(rcconsumer_outcomes_found_total[1h] offset 15m)
+          )
+        labels: {severity: warning}
+        annotations:
+          summary: A transaction of {{ $labels.topic }} has no marker. This consumer has found its outcome, but other clients may be wrong.
+          runbook: docs/runbook.md#kafkaoutcomefound
+
       - alert: KafkaHeldBackHigh
         expr: sum without (partition) (rcconsumer_partition_held_back_records) > 100000
         for: 5m

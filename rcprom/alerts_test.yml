@@ -32,6 +32,29 @@ tests:
               runbook: docs/runbook.md#kafkamarkermissing
       - {alertname: KafkaMarkerMissing, eval_time: 6m}
 
+  - name: a found outcome is a warning, also before the first scrape
+    interval: 1m
+    input_series:
+      - {series: 'rcconsumer_outcomes_found_total{topic="orders"}', values: 0+0x19 1+0x30}
+      - {series: 'rcconsumer_outcomes_found_total{topic="early"}', values: 1+0x50}
+      - {series: 'rcconsumer_start_timestamp_seconds', values: 0+0x50}
+    alert_rule_test:
+      - alertname: KafkaOutcomeFound
+        eval_time: 1m
+        exp_alerts:
+          - exp_labels: {severity: warning, topic: early}
+            exp_annotations:
+              summary: A transaction of early has no marker. This consumer has found its outcome, but other clients may be wrong.
+              runbook: docs/runbook.md#kafkaoutcomefound
+      - alertname: KafkaOutcomeFound
+        eval_time: 21m
+        exp_alerts:
+          - exp_labels: {severity: warning, topic: orders}
+            exp_annotations:
+              summary: A transaction of orders has no marker. This consumer has found its outcome, but other clients may be wrong.
+              runbook: docs/runbook.md#kafkaoutcomefound
+      - {alertname: KafkaOutcomeFound, eval_time: 40m}
+
   - name: held-back offsets are summed by topic, with or without partition labels
     interval: 1m
     input_series:

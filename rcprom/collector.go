@@ -124,6 +124,7 @@ func (s scrape) sendCounters(m rcconsumer.Metrics) {
 		s.send(markers, float64(t.CommitMarkers), topic, "commit")
 		s.send(markers, float64(t.AbortMarkers), topic, "abort")
 		s.send(expiredWaits, float64(t.ExpiredWaits), topic)
+		s.send(foundOutcomes, float64(t.FoundOutcomes), topic)
 	}
 	for kind, n := range m.Anomalies {
 		s.send(anomalies, float64(n), kind)

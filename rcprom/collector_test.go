@@ -60,6 +60,7 @@ func TestHeldBackRisesAndFalls(t *testing.T) {
 			"records_delivered_total{" + label: 5, "records_aborted_total{" + label: 4,
 			`txn_markers_total{result="commit",` + label: 1, `txn_markers_total{result="abort",` + label: 2,
 			`marker_waits_expired_total{` + label: 0,
+			`outcomes_found_total{` + label:       0,
 			`anomalies_total{rule="leaked"}`:      0,
 		})
 		require.EqualValues(t, c.Stats()[topic][0].DeliveredBytes, got["bytes_delivered_total{"+label])

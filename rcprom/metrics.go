@@ -23,6 +23,7 @@ var (
 	recordsAborted   = counter("records_aborted_total", "Records of aborted transactions that were fetched and dropped.", "topic")
 	markers          = counter("txn_markers_total", "Transaction markers fetched at read_committed.", "topic", "result")
 	expiredWaits     = counter("marker_waits_expired_total", "Transactions that were returned without a check of their marker, because the wait reached a limit.", "topic")
+	foundOutcomes    = counter("outcomes_found_total", "Transactions without a marker that their coordinator's history has decided.", "topic")
 	anomalies        = counter("anomalies_total", "Inconsistencies between a Fetch response's aborted transactions and the log's markers, and signs of a missing marker.", "rule")
 	lossEvents       = counter("loss_events_total", "Events that may have lost records, such as retention of unread offsets.", "cause")
 
@@ -59,7 +60,7 @@ func workerMetrics() []*metric {
 
 func consumerMetrics() []*metric {
 	all := []*metric{
-		recordsDelivered, bytesDelivered, recordsAborted, markers, expiredWaits, anomalies, lossEvents, clusterInfo, startTime,
+		recordsDelivered, bytesDelivered, recordsAborted, markers, expiredWaits, foundOutcomes, anomalies, lossEvents, clusterInfo, startTime,
 		bufferedRecords, bufferedBytes, lastPoll, ready, live, causeAge, causeResources,
 	}
 	for _, g := range partitionGauges {

@@ -194,6 +194,25 @@ func TestConsumeFollowsAStatedOutcome(t *testing.T) {
 	}
 }
 
+func TestLastFollowsAMarkerThatContradictsAnEntry(t *testing.T) {
+	for entry, marker := range map[string]batchtest.Batch{"orders/0@2-3:7=abort": batchtest.Commit(4, 7), "orders/0@2-3:7=commit": batchtest.Abort(4, 7)} {
+		for _, flags := range []string{"", "--require-markers", "--trust-aborted-list"} {
+			t.Run(entry+" "+flags, func(t *testing.T) {
+				t.Setenv(stated.Variable, entry)
+				args, _ := forgeOrders(t, batchtest.Log{batchtest.Data(0, 1), batchtest.Data(2, 3).Txn(7), marker}, "-e stable --last 2 "+flags)
+				rcc := startCommand(t, args...)
+				require.Equal(t, cli.ExitOK, rcc.exitCode(t), &rcc.errs)
+				want := "0 1 "
+				if strings.HasSuffix(entry, "abort") {
+					want = "2 3 "
+				}
+				require.Equal(t, want, rcc.out.String())
+				require.Contains(t, rcc.errs.String(), "rcc: "+stated.OverruledMessage+": "+entry+"\n")
+			})
+		}
+	}
+}
+
 func TestReadUncommittedIgnoresAStatedOutcome(t *testing.T) {
 	t.Setenv(stated.Variable, "orders/0@2-2:7=abort")
 	args, _ := forgeOrders(t, twoEpochs, "-e hw --last 2 --isolation-level read_uncommitted")

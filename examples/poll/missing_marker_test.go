@@ -20,7 +20,7 @@ import (
 	"example.com/readcommitted/rcpostgres"
 )
 
-// Every program meets a marker that Kafka has never written, and an operator states the outcome.
+// Every program meets a marker that Kafka has never written. It finds the outcome, or an operator states it.
 func TestRealProgramsGetPastAMissingMarker(t *testing.T) {
 	c := kafkatest.Real(t, kafkatest.Config{Nodes: 3, Private: true, Control: true})
 	db := servicetest.StartPostgres(t)
@@ -39,12 +39,17 @@ func TestRealProgramsGetPastAMissingMarker(t *testing.T) {
 		{"three members, commit", &kafkatest.UnmarkedTxn{Interleaved: true, Commits: true}, (*incident).rebalance},
 		{"three members, abort", &kafkatest.UnmarkedTxn{Interleaved: true, NextCommits: true}, (*incident).rebalance},
 	}
-	var txns []*kafkatest.UnmarkedTxn
+	twice := []*kafkatest.UnmarkedTxn{{Twice: true, Commits: true}, {Twice: true, NextCommits: true, Interleaved: true}}
+	txns := slices.Clone(twice)
 	for _, test := range tests {
 		txns = append(txns, test.txn)
 	}
 	c.LeaveUnmarked(t, c.Local().Node(2), txns...)
 
+	for i, txn := range twice {
+		t.Run(fmt.Sprint("two in a row ", i), func(t *testing.T) { newIncident(t, c, db, txn).findOutcomes() })
+	}
+	c.EraseHistory(t)
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {
 			in := newIncident(t, c, db, test.txn)
@@ -60,6 +65,22 @@ func TestRealProgramsGetPastAMissingMarker(t *testing.T) {
 			}
 			test.scenario(in)
 		})
+	}
+}
+
+// findOutcomes needs the history, and no variable.
+func (in *incident) findOutcomes() {
+	found := 0
+	if in.c.SkipsMarkers() {
+		found = 2
+		require.NotEqual(in.t, valuesOf(in.txn.All()), in.readWithKgo(), "kgo gives both the outcome of the next transaction")
+	}
+	in.startEach()
+	in.stopWith(in.txn.All())
+	for _, s := range in.services {
+		output := s.started[0].Output()
+		require.Equal(in.t, found, strings.Count(output, "history has decided it"), "%s: %s", s.program, output)
+		require.NotContains(in.t, output, "held", s.program)
 	}
 }
 

@@ -10,6 +10,7 @@ import (
 
 	"example.com/readcommitted/abortset"
 	"example.com/readcommitted/batchdecode"
+	"example.com/readcommitted/internal/stated"
 )
 
 // A broker's list of aborted transactions, and its LSO, can be wrong in ways that no response shows. Only the
@@ -71,8 +72,9 @@ type MarkerWait struct {
 	decidedLittle bool
 	unstable      unstableCopies
 
-	limit    *waitLimit // nil if only markers decide
-	listFrom int64      // the fetch offset in state listing
+	limit    *waitLimit       // nil if only markers decide
+	listFrom int64            // the fetch offset in state listing
+	stated   []stated.Outcome // as of the latest scan
 
 	// in describes the latest response. Its Replica is the one whose log the next four fields describe.
 	in     WaitInput
@@ -356,6 +358,7 @@ func (w *MarkerWait) miss(decided int64) (misses int) {
 func (w *MarkerWait) scan(s *scratch, o *Options, records []byte, list []kmsg.FetchResponseTopicPartitionAbortedTransaction, res *Result) {
 	fetchOffset, lookedAhead := w.FetchOffset(o.Offset), w.LooksAhead()
 	w.use(&o.Input)
+	w.stated = o.Stated
 	if w.UsesUnstable(o.Offset, w.in.LastStableOffset) {
 		w.scanUnstable(o, res)
 		return
@@ -365,7 +368,6 @@ func (w *MarkerWait) scan(s *scratch, o *Options, records []byte, list []kmsg.Fe
 	givesUp := res.Err != nil && w.limit != nil && !lookedAhead
 
 	response := s.listed(records, list)
-	s.applyStated(res, response.verdicts)
 	_, response = response.split(s.firstFrom(fetchOffset))
 	if len(response.headers) == 0 {
 		if givesUp && w.Pending() {

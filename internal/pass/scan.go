@@ -128,7 +128,8 @@ type Result struct {
 	Kept      []Kept
 	Aborted   []batchdecode.Batch // aborted batches, if Options.Aborted is set
 	Anomalies []abortset.Anomaly  // valid until the next Scan
-	Stated    []stated.Outcome    // those of Options.Stated that cover a batch of the response
+	Stated    []stated.Outcome    // those of Options.Stated that have decided a batch
+	Overruled []stated.Outcome    // those that a marker contradicts
 
 	Extent          Extent
 	CompressedBytes int // size of the kept v2 batches that are compressed
@@ -216,7 +217,7 @@ type scanned struct {
 	records     int32
 	compressed  bool
 	baseUnknown bool // see scratch.rebaseFirst
-	stated      statedOutcome
+	stated      bool // an entry of Options.Stated decides it
 }
 
 // Scan decides which batches to keep. records and list are the record batches
@@ -254,6 +255,7 @@ func (s *Scanner) Scan(o Options, records []byte, list []kmsg.FetchResponseTopic
 func (s *Scanner) Settle(o Options) Result {
 	res := Result{Next: o.Offset, NextEpoch: -1}
 	o.Wait.in.WaitConditions = o.Input.WaitConditions
+	o.Wait.stated = o.Stated
 	o.Wait.settle(&o, &res)
 	s.anomalyOffsets = res.anomalyOffsets
 	return res
@@ -278,7 +280,6 @@ func (s *scratch) scan(o Options, records []byte, list []kmsg.FetchResponseTopic
 	res.Err = s.readHeaders(&o, records, next)
 	res.Extent = s.extent(o.FetchOffset())
 	s.rebaseFirst(&o, undecided)
-	s.markStated(&o, &res)
 
 	if o.Wait != nil {
 		o.Wait.scan(s, &o, records, list, &res)
@@ -298,8 +299,8 @@ func (s *scratch) scan(o Options, records []byte, list []kmsg.FetchResponseTopic
 		}
 	}
 
+	s.markStated(&o)
 	verdicts, anomalies := s.verdicts(&o, list)
-	s.applyStated(&res, verdicts)
 	first, end := s.firstFrom(o.Offset), len(s.headers)
 	if o.Hold != (Hold{}) && !o.ReadUncommitted {
 		truncated := len(records) - s.sizeOf(undecided, end)
@@ -315,6 +316,7 @@ func (s *scratch) scan(o Options, records []byte, list []kmsg.FetchResponseTopic
 	}
 
 	all := scannedBatches{records: records, start: s.sizeOf(0, first), batches: s.batches[first:end], headers: s.headers[first:end], verdicts: verdicts[first:end]}
+	all.applyStated(o.Stated, &res)
 	res.Kept = make([]Kept, all.count(&o, &res))
 	all.index(&o, &res, 0)
 	res.Anomalies = s.audit(&o, first, &all, anomalies)

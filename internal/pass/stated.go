@@ -7,58 +7,91 @@ import (
 	"example.com/readcommitted/internal/stated"
 )
 
-// An operator can state the outcome of a transaction that has no marker. Its batches then wait for nothing, and no list
-// or later marker changes their verdict.
+// Options.Stated has the outcomes of transactions without a marker. An entry can be mistyped, or outlive its topic, and
+// then covers healthy transactions. So it replaces only a hold or the verdict of a list, and never that of a marker.
 
-// statedOutcome is what Options.Stated says of a batch.
-type statedOutcome uint8
-
-const (
-	notStated statedOutcome = iota
-	statedCommit
-	statedAbort
-)
-
-// markStated notes the outcomes of the batches that reach the fetch offset.
-func (s *scratch) markStated(o *Options, res *Result) {
-	if len(o.Stated) == 0 || o.ReadUncommitted {
-		return
+// statedFor returns the entry that covers a batch, or nil.
+func statedFor(entries []stated.Outcome, h *abortset.Batch) *stated.Outcome {
+	for i := range entries {
+		if entries[i].Covers(h.ProducerID, h.BaseOffset, h.LastOffset) {
+			return &entries[i]
+		}
 	}
-	for i := s.firstFrom(o.FetchOffset()); i < len(s.headers); i++ {
-		h := &s.headers[i]
-		at := slices.IndexFunc(o.Stated, func(e stated.Outcome) bool { return e.Covers(h.ProducerID, h.BaseOffset, h.LastOffset) })
-		if at < 0 || h.Kind != abortset.Transactional {
-			continue
-		}
+	return nil
+}
 
-		entry := o.Stated[at]
-		s.batches[i].stated = statedAbort
-		if entry.Committed {
-			s.batches[i].stated = statedCommit
-		}
-		if !slices.Contains(res.Stated, entry) {
-			res.Stated = append(res.Stated, entry)
-		}
-		if o.Wait == nil {
-			// The producer's next marker must cause no anomaly. A wait keeps the kind, because the batch's epoch can show
-			// that an earlier transaction has no marker either.
-			h.Kind = abortset.Plain
+func verdictOf(entry *stated.Outcome) abortset.Verdict {
+	if entry.Committed {
+		return abortset.Deliver
+	}
+	return abortset.Drop
+}
+
+func appendNew(entries []stated.Outcome, entry *stated.Outcome) []stated.Outcome {
+	if slices.Contains(entries, *entry) {
+		return entries
+	}
+	return append(entries, *entry)
+}
+
+// useStated decides batch i, whose marker is missing or out of reach, if an entry covers it.
+func (sb *scannedBatches) useStated(entries []stated.Outcome, i int, res *Result) (decided bool) {
+	entry := statedFor(entries, &sb.headers[i])
+	if entry == nil {
+		return false
+	}
+	sb.verdicts[i] = verdictOf(entry)
+	sb.batches[i].stated = true
+	res.Stated = appendNew(res.Stated, entry)
+	return true
+}
+
+// reportOverruled takes batches that are decided.
+func (sb *scannedBatches) reportOverruled(entries []stated.Outcome, res *Result) {
+	for i := 0; len(entries) > 0 && i < len(sb.headers); i++ {
+		if entry := statedFor(entries, &sb.headers[i]); entry != nil && sb.needsMarker(i) && verdictOf(entry) != sb.verdicts[i] {
+			res.Overruled = appendNew(res.Overruled, entry)
 		}
 	}
 }
 
-// applyStated follows markStated, and overrules the verdicts of a list.
-func (s *scratch) applyStated(res *Result, verdicts []abortset.Verdict) {
-	if len(res.Stated) == 0 {
+// markStated is for a scan without a wait, in which only the markers of the response are within reach. It takes the
+// batches that an entry decides out of their transactions, so that the producer's next marker causes no anomaly.
+func (s *scratch) markStated(o *Options) {
+	if len(o.Stated) == 0 || o.ReadUncommitted {
 		return
 	}
-	for i := range s.batches {
-		switch s.batches[i].stated {
-		case statedCommit:
-			verdicts[i] = abortset.Deliver
-		case statedAbort:
-			verdicts[i] = abortset.Drop
-		case notStated:
+	// Each producer's next marker or data, if only data of one epoch and no offset gap separate it from a marker.
+	marked := make(map[int64]*abortset.Batch)
+	for i := len(s.headers) - 1; i >= 0; i-- {
+		h := &s.headers[i]
+		if i+1 < len(s.headers) && s.headers[i+1].BaseOffset > h.LastOffset+1 {
+			clear(marked)
+		}
+		switch next := marked[h.ProducerID]; {
+		case h.Kind == abortset.Commit, h.Kind == abortset.Abort:
+			marked[h.ProducerID] = h
+		case h.Kind == abortset.EmptyControl:
+			delete(marked, h.ProducerID)
+		case h.Kind != abortset.Transactional:
+		case next != nil && MarkerEvidenceOf(next, h.ProducerEpoch, false) == NoEvidence:
+			marked[h.ProducerID] = h
+		default:
+			delete(marked, h.ProducerID)
+			if statedFor(o.Stated, h) != nil {
+				h.Kind = abortset.Plain
+				s.batches[i].stated = true
+			}
 		}
 	}
+}
+
+// applyStated follows markStated and the verdicts of the list.
+func (sb *scannedBatches) applyStated(entries []stated.Outcome, res *Result) {
+	for i := 0; len(entries) > 0 && i < len(sb.batches); i++ {
+		if sb.batches[i].stated {
+			sb.useStated(entries, i, res)
+		}
+	}
+	sb.reportOverruled(entries, res)
 }

@@ -47,12 +47,11 @@ func sizeOf(batches []scanned) int {
 	return int(last.position + last.size - batches[0].position)
 }
 
-// needsMarker reports whether batch i has records of a transaction whose outcome is not stated. Compaction can keep
-// an emptied batch longer than its marker. Kafka accepts a transactional batch without a producer ID, and writes no
-// marker for it.
+// needsMarker reports whether batch i has records of a transaction. Compaction can keep an emptied batch longer than
+// its marker. Kafka accepts a transactional batch without a producer ID, and writes no marker for it.
 func (sb *scannedBatches) needsMarker(i int) bool {
 	h := &sb.headers[i]
-	return h.Kind == abortset.Transactional && h.ProducerID >= 0 && sb.batches[i].records != 0 && sb.batches[i].stated == notStated
+	return h.Kind == abortset.Transactional && h.ProducerID >= 0 && sb.batches[i].records != 0
 }
 
 // split returns the first n batches, and the others.
@@ -87,7 +86,7 @@ func (sb *scannedBatches) appendTo(o *Options, r *Result) {
 // auditInto checks the markers among the batches against the verdicts of earlier ones.
 func (sb *scannedBatches) auditInto(audit *Audit, r *Result) {
 	for i := range sb.headers {
-		if h := &sb.headers[i]; h.Kind == abortset.Transactional && !sb.needsMarker(i) {
+		if h := &sb.headers[i]; h.Kind == abortset.Transactional && (!sb.needsMarker(i) || sb.batches[i].stated) {
 			h.Kind = abortset.Plain // no marker has checked its verdict, and none should
 		}
 	}

@@ -15,12 +15,14 @@ type Undecidable struct {
 	Reason string
 	// NeverWritten is set if the log has no place for the marker, so that no replica has it.
 	NeverWritten bool
+	// Last precedes the producer's next transaction, if NeverWritten is set.
+	Last int64
 }
 
 // withoutMarker describes a batch of a transaction that has ended as markerGone.
 func withoutMarker(h *abortset.Batch, t *txn) *Undecidable {
 	if t.evidence == OtherEpoch {
-		return &Undecidable{Batch: *h, NeverWritten: true, Reason: fmt.Sprintf(
+		return &Undecidable{Batch: *h, NeverWritten: true, Last: t.end - 1, Reason: fmt.Sprintf(
 			"the batch has producer epoch %d, and the producer's data of another epoch follows at offset %d, with no marker and no gap in between", h.ProducerEpoch, t.end)}
 	}
 	return &Undecidable{Batch: *h, Reason: fmt.Sprintf("the producer's batch at offset %d shows that the transaction has ended, but its marker is gone", t.end)}
@@ -51,6 +53,7 @@ func (w *MarkerWait) decide(o *Options, fresh *scannedBatches, r *listedResponse
 		var decided scannedBatches
 		decided, *sb = sb.split(w.judge(sb, sb == fresh, res))
 		decided.appendTo(o, res)
+		decided.reportOverruled(o.Stated, res)
 		if w.limit != nil && w.limit.listsUsed && o.Audit != nil {
 			decided.auditInto(o.Audit, res)
 		}
@@ -135,12 +138,18 @@ func (w *MarkerWait) limitReached(h *abortset.Batch, t *txnWait) bool {
 	case w.in.Proof.Pending(h.LastOffset, w.ledger.seen):
 		// The responses of this read end at other offsets, so one may reach the byte limit just before the proof.
 		return w.limit.clock-t.began > MaxWaitTime
-	case t.named(h) && (t.bytes >= w.limit.replicaFetchBytes || !w.mayLookAhead(t)):
+	case t.named(h) && !w.statesCommit(h) && (t.bytes >= w.limit.replicaFetchBytes || !w.mayLookAhead(t)):
 		// It cannot leak. A killed producer's marker comes only at its timeout, and all later records would wait.
 		return true
 	default:
 		return t.bytes >= MaxWaitBytes || w.limit.clock-t.began > MaxWaitTime
 	}
+}
+
+// statesCommit reports whether an entry would return a batch in spite of the lists. That can leak.
+func (w *MarkerWait) statesCommit(h *abortset.Batch) bool {
+	entry := statedFor(w.stated, h)
+	return entry != nil && entry.Committed
 }
 
 // needsLists reports whether all lists so far may have omitted the transaction, and a later one would not.
@@ -169,6 +178,8 @@ func (w *MarkerWait) judge(sb *scannedBatches, fresh bool, res *Result) int {
 			decided = w.judgeEnded(sb, i, t, fresh, res)
 		case open && w.limit != nil:
 			decided = w.judgeOpen(sb, i, fresh, res)
+		case open && w.misses > 0 && sb.headers[i].ProducerID == w.head.ProducerID: // the log ends without its marker
+			decided = sb.useStated(w.stated, i, res)
 		}
 		if !decided {
 			return i
@@ -197,6 +208,10 @@ func (w *MarkerWait) judgeOpen(sb *scannedBatches, i int, fresh bool, res *Resul
 		// In the second case, the gap may be the batch's abort marker, which the cleaner has also taken from its list.
 		return false
 	}
+	if sb.useStated(w.stated, i, res) {
+		t.decided = true
+		return true
+	}
 	if t.unmarked && !t.decided {
 		w.warn(&Undecidable{Batch: *h, Reason: "the log ends without its marker"}, res)
 	}
@@ -221,6 +236,9 @@ func (w *MarkerWait) judgeEnded(sb *scannedBatches, i int, t *txn, fresh bool, r
 	switch {
 	case beforeGap && w.in.HidesMarkers:
 		// Such a broker's gaps may have markers at any time, so a second read would tell no more.
+		if sb.useStated(w.stated, i, res) {
+			return true
+		}
 		verdict = w.listVerdict(sb, i, res)
 	case beforeGap && !fresh && !w.listsConfirm(sb, i, t):
 		// Compaction may have removed this batch and its own marker since we read it. The marker that we found
@@ -269,6 +287,9 @@ func (w *MarkerWait) listsConfirm(sb *scannedBatches, i int, t *txn) bool {
 
 // judgeUnmarked decides batch i of a transaction that has ended as markerGone.
 func (w *MarkerWait) judgeUnmarked(sb *scannedBatches, i int, t *txn, res *Result) (decided bool) {
+	if sb.useStated(w.stated, i, res) {
+		return true
+	}
 	h := &sb.headers[i]
 	// Old cleaners removed markers from healthy topics, and their lists are right. Only an unwritten marker also makes
 	// the list wrong. A hold comes too late for that if a part of the transaction has been returned.
@@ -287,13 +308,13 @@ func (w *MarkerWait) judgeUnmarked(sb *scannedBatches, i int, t *txn, res *Resul
 // judgeAcrossGap decides batch i, whose list contradicts a marker after an offset gap.
 func (w *MarkerWait) judgeAcrossGap(sb *scannedBatches, i int, t *txn, res *Result) (decided bool) {
 	h := &sb.headers[i]
-	if w.limit == nil {
+	switch {
+	case w.limit != nil && t.ending == aborted && w.limit.findNamed(h) != nil: // another list agrees with the marker
+	case sb.useStated(w.stated, i, res):
+		return true
+	case w.limit == nil:
 		res.Wait.Undecidable = contradictedAcrossGap(h, t)
 		return false
-	}
-
-	switch {
-	case t.ending == aborted && w.limit.findNamed(h) != nil: // another list agrees with the marker
 	case !w.limit.reread.contains(h.LastOffset):
 		// A list that races with the cleaner can omit the transaction once. The second read counts for the rest of the
 		// response, or each of its batches would need one.

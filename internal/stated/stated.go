@@ -18,6 +18,11 @@ const (
 	Variable = "RCCONSUMER_OUTCOMES"
 	// UsedMessage is the log message of a consumer that has applied an entry. Its first value is the entry.
 	UsedMessage = "an entry of " + Variable + " has decided a transaction"
+	// OverruledMessage is like UsedMessage, for an entry that a marker contradicts.
+	OverruledMessage = "a marker contradicts an entry of " + Variable + ", and has decided instead; remove the entry"
+	// FoundMessage is like UsedMessage, for an outcome from the coordinator's history.
+	FoundMessage = "a transaction has no marker, so its coordinator's history has decided it; other clients may be wrong, " +
+		"and a replay after that history is compacted needs this entry in " + Variable
 )
 
 // Outcome decides the batches of one producer between two offsets, both inclusive.

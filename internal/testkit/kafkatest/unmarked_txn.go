@@ -1,14 +1,17 @@
 package kafkatest
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"math"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
+	"github.com/twmb/franz-go/pkg/kadm"
 
 	"example.com/readcommitted/internal/localkafka"
 	"example.com/readcommitted/internal/stated"
@@ -26,6 +29,8 @@ type UnmarkedTxn struct {
 	Quiet bool
 	// Interleaved gives it three batches in partition 0, with another producer's commit and abort between them.
 	Interleaved bool
+	// Twice adds a second transaction without a marker, and with the other outcome. It takes another restart.
+	Twice bool
 
 	// [Cluster.LeaveUnmarked] sets the rest.
 
@@ -36,6 +41,7 @@ type UnmarkedTxn struct {
 	Committed [UnmarkedPartitions][]Written
 
 	producer *Producer
+	commits  bool // the outcome of its open transaction
 }
 
 // Written is a record and its place. Its key is its value.
@@ -76,16 +82,16 @@ func (c *Cluster) LeaveUnmarked(t testing.TB, replica *localkafka.Node, txns ...
 		u.begin(t, c)
 	}
 
-	require.NoError(t, replica.Stop(t.Context()))
-	for _, u := range txns {
-		u.producer.end(t, u.Commits)
-		// The coordinator has then dealt with both markers. WaitLSO would wait for the leader of partition 0 too.
-		Wait(t, "the marker of partition 1", func(context.Context) (string, bool) {
-			p := c.FetchPartition(t, FetchSpec{Topic: u.Topic, Partition: 1, Broker: other})
-			return fmt.Sprint("LSO ", p.LastStableOffset), p.ErrorCode == 0 && p.LastStableOffset == p.HighWatermark
-		})
+	c.endDuringOutage(t, replica, other, txns)
+	twice := slices.DeleteFunc(slices.Clone(txns), func(u *UnmarkedTxn) bool { return !u.Twice })
+	for _, u := range twice {
+		u.commits = !u.Commits
+		u.write(t, u.producer, 1, "second", u.commits)
+		u.write(t, u.producer, 0, "second", u.commits)
 	}
-	require.NoError(t, replica.Start(t.Context()))
+	if len(twice) > 0 {
+		c.endDuringOutage(t, replica, other, twice)
+	}
 
 	for _, u := range txns {
 		c.WaitLeader(t, u.Topic, 0, replica.ID())
@@ -94,6 +100,42 @@ func (c *Cluster) LeaveUnmarked(t testing.TB, replica *localkafka.Node, txns ...
 		}
 		u.WritePlain(t, c, "after")
 	}
+}
+
+// endDuringOutage ends the open transactions. other is the broker of partition 1.
+func (c *Cluster) endDuringOutage(t testing.TB, replica *localkafka.Node, other int32, txns []*UnmarkedTxn) {
+	t.Helper()
+	require.NoError(t, replica.Stop(t.Context()))
+	for _, u := range txns {
+		u.producer.end(t, u.commits)
+		// The coordinator has then dealt with both markers. WaitLSO would wait for the leader of partition 0 too.
+		Wait(t, "the marker of partition 1", func(context.Context) (string, bool) {
+			p := c.FetchPartition(t, FetchSpec{Topic: u.Topic, Partition: 1, Broker: other})
+			return fmt.Sprint("LSO ", p.LastStableOffset), p.ErrorCode == 0 && p.LastStableOffset == p.HighWatermark
+		})
+	}
+	require.NoError(t, replica.Start(t.Context()))
+	for _, u := range txns {
+		c.WaitLeader(t, u.Topic, 0, replica.ID())
+	}
+}
+
+// EraseHistory deletes all records of __transaction_state, so that no lookup finds an outcome. It needs a private cluster.
+func (c *Cluster) EraseHistory(t testing.TB) {
+	t.Helper()
+	const topic = "__transaction_state"
+	altered, err := c.Admin().AlterTopicConfigs(t.Context(), []kadm.AlterConfig{{Name: "cleanup.policy", Value: new("compact,delete")}}, topic)
+	require.NoError(t, err)
+	require.NoError(t, altered[0].Err)
+	Wait(t, "the deletion", func(ctx context.Context) (string, bool) {
+		ends, err := c.Admin().ListEndOffsets(ctx, topic)
+		if err = cmp.Or(err, ends.Error()); err == nil {
+			var deleted kadm.DeleteRecordsResponses
+			deleted, err = c.Admin().DeleteRecords(ctx, ends.Offsets())
+			err = cmp.Or(err, deleted.Error())
+		}
+		return fmt.Sprint(err), err == nil
+	})
 }
 
 // WriteNext writes and ends the producer's next transaction, and returns its last offset. Only a Quiet one needs that.
@@ -106,6 +148,7 @@ func (u *UnmarkedTxn) WriteNext(t testing.TB) (last int64) {
 
 func (u *UnmarkedTxn) begin(t testing.TB, c *Cluster) {
 	t.Helper()
+	u.commits = u.Commits
 	u.TransactionalID = Name(t)
 	u.producer = c.Producer(t, ProducerConfig{TransactionalID: u.TransactionalID, Timeout: 10 * Timeout})
 	u.WritePlain(t, c, "before")

@@ -13,11 +13,18 @@ import (
 // seek back must not get that verdict again, from the buffer.
 func (p *State) reportScanLocked(res *pass.Result, scanner *pass.Scanner, broker int32) {
 	anomalies := p.anomaliesOf(res.Anomalies, scanner)
-	if u := res.Wait.Undecidable; u != nil {
-		anomalies = append(anomalies, p.undecidableAnomaly(u, broker))
+	switch u := res.Wait.Undecidable; {
+	case u == nil:
+	case p.awaitSearchLocked(u):
+		res.Wait.Undecidable = nil
+	default:
+		anomalies = append(anomalies, p.undecidableAnomalyLocked(u, broker))
 	}
-	if len(res.Aborted)+len(anomalies)+len(res.Stated) > 0 || res.Wait.Unconfirmed != nil {
-		p.events.Scan = &ScanReport{Anomalies: anomalies, Aborted: batchInfos(res.Aborted), Unconfirmed: res.Wait.Unconfirmed, Stated: res.Stated}
+	res.Stated = p.searches.onlyStated(res.Stated)
+	if len(res.Aborted)+len(anomalies)+len(res.Stated)+len(res.Overruled) > 0 || res.Wait.Unconfirmed != nil {
+		p.events.Scan = &ScanReport{
+			Anomalies: anomalies, Aborted: batchInfos(res.Aborted), Unconfirmed: res.Wait.Unconfirmed, Stated: res.Stated, Overruled: res.Overruled,
+		}
 	}
 	p.stats.Anomalies += int64(len(anomalies))
 	p.env.Totals.addScan(p.topic, res, anomalies)

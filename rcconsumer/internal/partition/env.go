@@ -170,6 +170,9 @@ type Events struct {
 	LoginRefused bool  // an error for a refused login was queued
 	Reset        *ResetEvent
 	Loss         *Loss
+	Search       *Search // the outcome of a transaction must be looked up
+	HoldCheck    *HoldCheck
+	Found        *stated.Outcome // a search has ended with it
 	Scan         *ScanReport
 }
 
@@ -183,6 +186,7 @@ type ScanReport struct {
 	// Unconfirmed is a batch that the lists have decided because its marker is missing, or nil.
 	Unconfirmed *pass.Undecidable
 	Stated      []stated.Outcome // those that have decided a batch
+	Overruled   []stated.Outcome // those that a marker contradicts
 }
 
 // Anomaly has the fields of the consumer's Anomaly.

@@ -1,7 +1,9 @@
 package partition
 
 import (
+	"cmp"
 	"fmt"
+	"strings"
 	"time"
 
 	"example.com/readcommitted/internal/pass"
@@ -10,7 +12,7 @@ import (
 )
 
 // Returning a batch whose marker is missing could leak aborted records, and dropping it could lose committed ones. So
-// its partition is held there, until an operator states the outcome. There are two kinds of hold:
+// its partition is held there, until a search or an operator supplies the outcome. There are two kinds of hold:
 //
 //   - The log shows that the transaction has ended. The partition stops, and a poll returns an error.
 //   - Under RequireMarkers, the log ends without the marker. It may still come, so the partition keeps looking, and
@@ -24,6 +26,8 @@ const (
 	noMarkerAfter = 2 * time.Second
 	// holdReportInterval is the time between two reports of one hold.
 	holdReportInterval = time.Minute
+	// holdCheckInterval is the time between two checks that the held records still exist.
+	holdCheckInterval = 10 * time.Second
 )
 
 // NeedsMarkers is a part of each message about a marker that may have been removed. Some brokers remove all markers by design.
@@ -33,6 +37,8 @@ const NeedsMarkers = "RequireMarkers needs a broker that keeps markers (docs/bro
 type holdState struct {
 	// stop is the error of the latest stop at a missing marker. That hold lasts while failures.stopped has it.
 	stop error
+	// checkedAt is when that stop began, or had its latest HoldCheck.
+	checkedAt time.Time
 	// noMarkerSince is when the latest wait without a limit first reached the end of the log.
 	noMarkerSince time.Time
 	// The latest report:
@@ -70,10 +76,46 @@ func (p *State) stopAtMissingMarkerLocked(res *pass.Result) {
 	anomalies := p.events.Scan.Anomalies
 	if p.stopAtAnomalyLocked(res.Next, anomalies[len(anomalies)-1]) {
 		p.hold.stop = p.failures.stopped.Load().Err
+		p.hold.checkedAt = time.Now()
 		p.reportHoldLocked()
 		p.startTicksLocked()
 	}
 	p.cursor.ForgetOutcomes() // a seek may follow a repair
+}
+
+func (p *State) stoppedAtHoldLocked() bool {
+	stop := p.hold.stop
+	return stop != nil && stop == p.failures.stopped.Load().Err && !p.closed && !p.group.revoked() //nolint:errorlint // the same stop
+}
+
+// endHoldLocked fetches again from the position. An error that no poll has returned yet is dropped.
+func (p *State) endHoldLocked() {
+	p.failures.stopped.Reset()
+	p.cursor.SeekTo(p.dropUnreadLocked())
+	p.cursor.RequireValidation() // the leader may have changed during the stop
+	p.events.Reroute = true
+	p.events.LookupDue = true
+	p.events.FetchNow = true
+}
+
+// HoldCheck asks a leader for the log start offset of a stopped partition, which gets no Fetch response that has it.
+type HoldCheck struct{ Leader, LeaderEpoch int32 }
+
+func (p *State) requestHoldCheckLocked() {
+	if p.stoppedAtHoldLocked() && p.leader != NoLeader && time.Since(p.hold.checkedAt) >= holdCheckInterval {
+		p.hold.checkedAt = time.Now()
+		p.events.HoldCheck = &HoldCheck{p.leader, p.leaderEpoch}
+	}
+}
+
+// ApplyHoldCheck ends a hold whose records are gone. The next Fetch is then out of range, which reports the loss.
+func (p *State) ApplyHoldCheck(logStart int64) {
+	p.lock()
+	defer p.unlock()
+	// The buffered records before the hold could not be fetched again.
+	if at, _ := p.cursor.Limit(); p.stoppedAtHoldLocked() && at <= p.pos.Next && at < logStart {
+		p.endHoldLocked()
+	}
 }
 
 // holdLocked returns the error of the current hold, or nil, and the position that it will not pass.
@@ -81,9 +123,9 @@ func (p *State) holdLocked() (at int64, err error) {
 	if p.closed || p.group.revoked() {
 		return 0, nil
 	}
-	if stop := p.hold.stop; stop != nil && stop == p.failures.stopped.Load().Err { //nolint:errorlint // the same stop
+	if p.stoppedAtHoldLocked() {
 		at, _ = p.cursor.Limit()
-		return at, stop
+		return at, p.hold.stop
 	}
 
 	m := p.noMarkerLocked()
@@ -93,7 +135,7 @@ func (p *State) holdLocked() (at int64, err error) {
 	u := pass.Undecidable{Reason: "the log ends without that marker, although the batch is below the last stable offset"}
 	u.BaseOffset = m.Offset
 	u.ProducerID = m.ProducerID
-	return p.cursor.Decided(), p.env.Errors.Anomaly(p.undecidableAnomaly(&u, p.sourceLocked()))
+	return p.cursor.Decided(), p.env.Errors.Anomaly(p.undecidableAnomalyLocked(&u, p.sourceLocked()))
 }
 
 // reachedHoldLocked returns the error of a hold before which polls have returned all records, or nil.
@@ -114,19 +156,28 @@ func (p *State) reportHoldLocked() (again bool) {
 	if at != p.hold.reportedOffset || time.Since(p.hold.reportedAt) >= holdReportInterval {
 		p.hold.reportedOffset = at
 		p.hold.reportedAt = time.Now()
-		p.events.Hold = err
+		p.events.Hold = p.withLatestFailureLocked(err)
 		p.events.Moved = true // a loop that reads to the end must look at the position again
 	}
 	return true
 }
 
-// undecidableAnomaly describes a hold, with its likely cause and the way past it.
-func (p *State) undecidableAnomaly(u *pass.Undecidable, broker int32) Anomaly {
+// withLatestFailureLocked adds why a search has failed, if that has changed since the hold began.
+func (p *State) withLatestFailureLocked(hold error) error {
+	if s := p.searches.open; s != nil && s.failure != nil && !strings.Contains(hold.Error(), s.failure.Error()) {
+		return fmt.Errorf("%w; the latest lookup: %s", hold, s.failure.Error())
+	}
+	return hold
+}
+
+// undecidableAnomalyLocked describes a hold, with its likely cause and the way past it.
+func (p *State) undecidableAnomalyLocked(u *pass.Undecidable, broker int32) Anomaly {
 	// A marker that was removed has left a gap, and another replica may still have it.
 	cause := fmt.Sprintf("the replica on broker %d may have lost the marker, so first run \"rcc check audit %s --replicas\", "+
 		"and repair it if another is intact; %s; otherwise", broker, p.topic, NeedsMarkers)
 	if u.NeverWritten {
-		cause = "the likely cause is a restart of the partition's only replica on Kafka 4.3.0 to 4.4.0 (KAFKA-20734);"
+		cause = fmt.Sprintf("the usual causes are an unclean leader election, and on Kafka 4.3.0 to 4.4.0 a restart of the partition's only replica (KAFKA-20734); "+
+			"this consumer could not find the outcome (%v), so", cmp.Or(p.searches.open.failure, errSearchIsSlow))
 	}
 	trust := "TrustAbortedList"
 	if p.env.RequireMarkers {

@@ -94,6 +94,7 @@ type Health struct {
 	HeldSince      time.Time // an open transaction blocks the LSO
 	WaitingSince   time.Time // a poll would return records or an error
 	NoMarker       NoMarker
+	Search         NoMarker // the batch whose outcome is being looked up
 
 	TailDenied bool // a missing ACL keeps the responses of EmptySince unexplained
 	Full       bool // the buffer admits no further response
@@ -109,7 +110,7 @@ func (p *State) Health() Health {
 		Stop: p.failures.stopped.Load(), Failing: p.failures.fetch.Active() || p.failures.list.Active(),
 		UpdatedAt: latest(p.pos.UpdatedAt, p.startedAt), EmptySince: p.cursor.EmptySince(), BehindSince: p.readReplica.BehindSince(),
 		ThrottledSince: p.cursor.ThrottledSince(), HeldSince: p.heldSince, NoMarker: p.noMarkerLocked(), Full: !p.hasRoomLocked(),
-		TailDenied: p.cursor.CheckDenied(),
+		Search: p.awaitedSearchLocked(), TailDenied: p.cursor.CheckDenied(),
 	}
 	if !h.Paused && h.State != cursor.Stopped {
 		h.Fetch = p.failures.fetch.Load()

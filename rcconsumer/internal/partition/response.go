@@ -343,7 +343,7 @@ func (p *State) passOptionsLocked() pass.Options {
 		SkipCRC:         p.env.SkipCRC,
 		Audit:           p.cursor.Audit(),
 		Aborted:         p.env.ReportAborted,
-		Stated:          p.env.Stated[p.Key()],
+		Stated:          p.entriesLocked(),
 		Wait:            p.cursor.Wait(),
 	}
 }

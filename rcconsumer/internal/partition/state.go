@@ -126,6 +126,7 @@ type State struct {
 	heldSince time.Time
 	wait      waitState
 	hold      holdState
+	searches  searches
 	// startedAt is when the partition was added, or initialized by its group.
 	startedAt time.Time
 	// lastTimestamp belongs to the last record returned since the last seek, or else to a response

@@ -58,7 +58,7 @@ type TopicTotals struct {
 	DeliveredRecords, DeliveredBytes int64
 	AbortedRecords                   int64
 	CommitMarkers, AbortMarkers      int64
-	ExpiredWaits                     int64
+	ExpiredWaits, FoundOutcomes      int64
 }
 
 // Totals holds the counters that outlive partitions.
@@ -99,6 +99,14 @@ func (t *Totals) addScan(topic string, res *pass.Result, anomalies []Anomaly) {
 	}
 }
 
+func (t *Totals) addFound(topic string) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	sum := t.topics[topic]
+	sum.FoundOutcomes++
+	t.topics[topic] = sum
+}
+
 // Names returns the topics that have counters.
 func (t *Totals) Names() []string {
 	t.mu.Lock()
@@ -122,6 +130,7 @@ func (t *Totals) Forget(topics map[string]bool) {
 		sum.CommitMarkers += old.CommitMarkers
 		sum.AbortMarkers += old.AbortMarkers
 		sum.ExpiredWaits += old.ExpiredWaits
+		sum.FoundOutcomes += old.FoundOutcomes
 		t.topics[""] = sum
 		delete(t.topics, topic)
 	}

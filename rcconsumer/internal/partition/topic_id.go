@@ -68,6 +68,7 @@ func (p *State) restartRecreatedLocked() {
 	p.endOffsetsEpoch = -1
 	p.readReplica.Clear()
 	p.polled = pollHistory{}
+	p.searches = searches{}
 	from, end := p.pos.Next, p.pos.HighWatermark
 	p.resetEndOffsetsLocked(-1, -1)
 	if p.env.ResetPolicy.NoReset || !p.firstIDMayBeStaleLocked() {

@@ -31,6 +31,7 @@ func (p *State) Tick(elapsed time.Duration) (waits bool) {
 		w.DropUnstable()
 	}
 	if !w.Limited() || !w.Pending() {
+		p.requestHoldCheckLocked()
 		p.wait.timed = p.reportHoldLocked() || w.HasUnstable()
 		return p.wait.timed
 	}

@@ -15,6 +15,7 @@ import (
 
 	"example.com/readcommitted/internal/testkit/bubble"
 	"example.com/readcommitted/internal/testkit/testnet"
+	"example.com/readcommitted/internal/txns"
 	"example.com/readcommitted/rcconsumer"
 	"example.com/readcommitted/rcconsumer/internal/neighbour"
 	"example.com/readcommitted/rcconsumer/internal/testhook"
@@ -55,6 +56,7 @@ type Env struct {
 	net       kfake.VirtualNetwork
 	process   neighbour.Process // parallel tests have the same addresses, but other clocks
 	waitPool  kgo.Opt           // likewise
+	historyID [16]byte          // of __transaction_state, if the test has seeded it
 	createdAt time.Time
 	done      chan struct{} // closed when the test ends
 
@@ -112,6 +114,9 @@ func NewEnv(t *testing.T, brokers int, partitions int32, settle func(), opts ...
 	}
 	if info := cluster.TopicInfo(Topic); info != nil {
 		env.TopicID = info.TopicID
+	}
+	if info := cluster.TopicInfo(txns.StateTopic); info != nil {
+		env.historyID = info.TopicID
 	}
 	cluster.ControlKey(int16(kmsg.Fetch), env.onFetch)
 	cluster.ControlKey(int16(kmsg.ListOffsets), env.onListOffsets)

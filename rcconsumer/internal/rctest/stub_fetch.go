@@ -7,6 +7,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"example.com/readcommitted/internal/txns"
 )
 
 func (env *Env) onFetch(kreq kmsg.Request) (kmsg.Response, error, bool) {
@@ -15,7 +17,7 @@ func (env *Env) onFetch(kreq kmsg.Request) (kmsg.Response, error, bool) {
 	env.mu.Lock()
 	fetch := &RecordedFetch{Req: *req, Node: env.CurrentNode(), At: time.Since(env.createdAt)}
 	env.Fetches = append(env.Fetches, fetch)
-	stubbed := len(env.Stubs) > 0
+	stubbed := len(env.Stubs) > 0 && !env.readsHistory(req)
 	if stubbed {
 		env.inFlight++
 		env.MaxInFlight = max(env.MaxInFlight, env.inFlight)
@@ -40,6 +42,11 @@ func (env *Env) onFetch(kreq kmsg.Request) (kmsg.Response, error, bool) {
 		return nil, pending.err, true
 	}
 	return pending.resp, nil, true
+}
+
+// readsHistory reports whether a request is for the coordinators' log, which kfake serves even beside stubs.
+func (env *Env) readsHistory(req *kmsg.FetchRequest) bool {
+	return len(req.Topics) > 0 && env.historyID != [16]byte{} && req.Topics[0].TopicID == env.historyID
 }
 
 // WaitOf returns how long a broker holds a request for which it has no records.
@@ -174,7 +181,7 @@ func (env *Env) onListOffsets(kreq kmsg.Request) (kmsg.Response, error, bool) {
 	}
 	env.mu.Lock()
 	defer env.mu.Unlock()
-	if len(env.Stubs) == 0 {
+	if len(env.Stubs) == 0 || (len(req.Topics) > 0 && req.Topics[0].Topic == txns.StateTopic) {
 		return nil, nil, false
 	}
 	resp := req.ResponseKind().(*kmsg.ListOffsetsResponse)

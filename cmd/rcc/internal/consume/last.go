@@ -90,7 +90,7 @@ func (f *lastFinder) find(ctx context.Context, ranges []*offsetRange) map[*offse
 			end = rng.from
 		}
 		all = append(all, &backwardSearch{
-			finder: f, partition: rng.leader, from: end, hi: end, missing: f.spec.last, step: f.spec.last, outcomes: f.newOutcomes(end),
+			finder: f, partition: rng.leader, from: end, hi: end, missing: f.spec.last, step: f.spec.last, outcomes: f.newOutcomes(ctx, rng.leader, end),
 		})
 		total += max(0, end-rng.leader.LogStart)
 	}
@@ -271,7 +271,7 @@ func (w *window) add(b searchedBatch) error {
 		if b.BaseOffset() < w.start {
 			w.start = max(w.LogStart, min(w.start, leader.FirstOffset(b.Batch)))
 		}
-		if err := w.addRecords(b); err != nil && !b.listed { // the consumer decodes no aborted batch
+		if err := w.addRecords(b); err != nil && !b.listed && (b.entry == nil || b.entry.Committed) { // the consumer decodes no aborted batch
 			w.Next = max(w.Next, b.kept.First())
 			return err
 		}
@@ -338,8 +338,10 @@ func (s *backwardSearch) endWindow() {
 
 func (s *backwardSearch) count(w *window) {
 	for _, run := range slices.Backward(w.records) {
-		returned := s.outcomes.prepend(run)
-		if n := min(run.count, s.missing); returned && n > 0 {
+		if s.missing == 0 { // an earlier run could cost a lookup
+			break
+		}
+		if n := min(run.count, s.missing); s.outcomes.prepend(run) && n > 0 {
 			s.missing -= n
 			s.from = run.first + run.count - n
 		}

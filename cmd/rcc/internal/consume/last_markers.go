@@ -54,6 +54,8 @@ type searchedBatch struct {
 type txnRole struct {
 	kind       abortset.Kind
 	producer   int64
+	epoch      int16
+	entry      *stated.Outcome // the one that covers it, or nil
 	listed     bool
 	listedFrom int64 // the first offset of the list's transaction
 }
@@ -83,6 +85,7 @@ func (f *lastFinder) scan(p *leader.Partition, fetched *leader.Fetched, offset i
 		var b searchedBatch
 		b.Batch, raw, _ = batchdecode.NextUnchecked(raw) // the scan has validated it
 		b.producer = b.ProducerID()
+		b.epoch = b.ProducerEpoch()
 		if !f.spec.uncommitted {
 			if b.kind, err = pass.KindOf(b.Batch); err != nil {
 				return batches, err
@@ -93,7 +96,7 @@ func (f *lastFinder) scan(p *leader.Partition, fetched *leader.Fetched, offset i
 			i, _ := slices.BinarySearch(firstOffsets[b.producer], b.LastOffset()+1)
 			b.listedFrom = firstOffsets[b.producer][i-1]
 		}
-		b.applyStated(p, f.spec.stated)
+		b.entry = f.entryFor(p, b.Batch)
 		if len(result.Kept) > 0 && result.Kept[0].Last == b.LastOffset() {
 			b.kept = &result.Kept[0]
 			result.Kept = result.Kept[1:]
@@ -106,23 +109,19 @@ func (f *lastFinder) scan(p *leader.Partition, fetched *leader.Fetched, offset i
 	return batches, result.Err
 }
 
-// applyStated takes a batch out of its transaction if an operator has stated the outcome, which no marker or list overrules.
-func (b *searchedBatch) applyStated(p *leader.Partition, outcomes []stated.Outcome) {
-	for _, o := range outcomes {
-		if b.kind == abortset.Transactional && o.Topic == p.Topic && o.Partition == p.Index && o.Covers(b.producer, b.BaseOffset(), b.LastOffset()) {
-			b.txnRole = txnRole{kind: abortset.Plain, producer: -1, listed: !o.Committed}
-		}
-	}
-}
-
 // txnOutcomes holds what the offsets from backwardSearch.hi on show of each producer's transaction below them.
 type txnOutcomes struct {
 	limit markerLimit
 	// markersOnly is set if no list decides. The consumer waits or stops where a marker cannot, so such records count.
 	markersOnly bool
 
-	markers    map[int64]marker // the producer's next, unless an offset gap precedes it
-	listedFrom map[int64]int64  // one list counts for the whole transaction, because the others may omit it
+	// find returns the outcome of a transaction whose marker was never written. It is nil if the consumer looks for none.
+	find func(offsetRun) (committed, found bool)
+
+	gaps       int                 // the offset gaps so far, each of which may have had any producer's marker
+	markers    map[int64]marker    // the producer's next
+	data       map[int64]laterData // its next, unless its marker comes first
+	listedFrom map[int64]int64     // one list counts for the whole transaction, because the others may omit it
 
 	// The look-ahead continues at this offset and position, unless it has ended for good.
 	next, position int64
@@ -132,12 +131,20 @@ type txnOutcomes struct {
 type marker struct {
 	kind     abortset.Kind
 	position int64
+	gaps     int // txnOutcomes.gaps there
 }
 
-func (f *lastFinder) newOutcomes(end int64) txnOutcomes {
+type laterData struct {
+	epoch int16
+	gaps  int
+	// unmarked is set if data of another epoch follows it before any marker.
+	unmarked bool
+}
+
+func (f *lastFinder) newOutcomes(ctx context.Context, p *leader.Partition, end int64) txnOutcomes {
 	return txnOutcomes{
-		limit: f.markerLimit(), markersOnly: f.spec.markerMode == requireMarkers,
-		markers: make(map[int64]marker), listedFrom: make(map[int64]int64), next: end,
+		limit: f.markerLimit(), markersOnly: f.spec.markerMode == requireMarkers, find: f.outcomeFinder(ctx, p),
+		markers: make(map[int64]marker), data: make(map[int64]laterData), listedFrom: make(map[int64]int64), next: end,
 	}
 }
 
@@ -145,12 +152,12 @@ func (f *lastFinder) newOutcomes(end int64) txnOutcomes {
 func (o *txnOutcomes) prepend(run offsetRun) (returned bool) {
 	switch {
 	case run.gap && !o.markersOnly:
-		// The gap may have had any producer's marker, so a later one may be of another transaction.
-		clear(o.markers)
+		o.gaps++
 		o.ended = true
 		return false
 	case run.endsTxn():
-		o.markers[run.producer] = marker{run.kind, run.position}
+		o.markers[run.producer] = marker{run.kind, run.position, o.gaps}
+		delete(o.data, run.producer)
 		delete(o.listedFrom, run.producer)
 		return false
 	case !run.needsMarker():
@@ -159,7 +166,25 @@ func (o *txnOutcomes) prepend(run offsetRun) (returned bool) {
 		o.listedFrom[run.producer] = run.listedFrom
 	}
 
+	later, follows := o.data[run.producer]
+	if !follows {
+		later = laterData{epoch: run.epoch, gaps: o.gaps}
+	}
+	later.unmarked = later.unmarked || later.epoch != run.epoch
+	later.epoch = run.epoch
+	o.data[run.producer] = later
+	if run.entry != nil && (later.unmarked || !o.markerDecides(run)) {
+		return run.entry.Committed
+	}
+	if later.unmarked && later.gaps == o.gaps && o.find != nil {
+		if committed, found := o.find(run); found {
+			return committed
+		}
+	}
+
 	switch m := o.markers[run.producer]; {
+	case m.gaps != o.gaps: // it may be of another transaction
+		return o.markersOnly || !o.listed(run)
 	case m.kind == abortset.Abort:
 		// However far it is: from a start inside this transaction, the consumer may reach it, and print nothing.
 		return false
@@ -168,6 +193,13 @@ func (o *txnOutcomes) prepend(run offsetRun) (returned bool) {
 	default:
 		return o.markersOnly || !o.listed(run)
 	}
+}
+
+// markerDecides reports whether the consumer goes by the producer's next marker, even if an entry covers the run.
+func (o *txnOutcomes) markerDecides(run offsetRun) bool {
+	m := o.markers[run.producer]
+	reached := (m.kind == abortset.Commit || m.kind == abortset.Abort) && m.position-run.position <= max(o.limit.bytes, o.limit.listedBytes)
+	return reached && (m.gaps == o.gaps || o.listed(run) == (m.kind == abortset.Abort))
 }
 
 func (o *txnOutcomes) listed(run offsetRun) bool {
@@ -183,17 +215,28 @@ func (o *txnOutcomes) append(batches []searchedBatch) {
 			continue
 		}
 		_, marked := o.markers[b.producer]
-		_, named := o.listedFrom[b.producer]
 		switch {
 		case marked:
 		case b.endsTxn():
-			o.markers[b.producer] = marker{b.kind, o.position}
-		case b.listed && !named:
-			o.listedFrom[b.producer] = b.listedFrom
+			o.markers[b.producer] = marker{b.kind, o.position, o.gaps}
+		case b.kind == abortset.Transactional:
+			o.appendData(b.txnRole)
 		}
 		o.next = b.LastOffset() + 1
 		o.position += int64(len(b.Bytes()))
 	}
+}
+
+func (o *txnOutcomes) appendData(b txnRole) {
+	if _, named := o.listedFrom[b.producer]; b.listed && !named {
+		o.listedFrom[b.producer] = b.listedFrom
+	}
+	first, follows := o.data[b.producer]
+	if !follows {
+		first = laterData{epoch: b.epoch, gaps: o.gaps}
+	}
+	first.unmarked = first.unmarked || first.epoch != b.epoch
+	o.data[b.producer] = first
 }
 
 // openRuns returns each producer's last run of a window, if the window does not show how its transaction ends.
@@ -215,7 +258,7 @@ func (o *txnOutcomes) openRuns(runs []offsetRun) (open []offsetRun) {
 func (o *txnOutcomes) awaits(open []offsetRun) bool {
 	return !o.ended && o.limit.time > 0 && slices.ContainsFunc(open, func(run offsetRun) bool {
 		limit := o.limit.bytes
-		if o.listed(run) {
+		if o.listed(run) && (run.entry == nil || !run.entry.Committed) {
 			limit = o.limit.listedBytes
 		}
 		_, marked := o.markers[run.producer]
