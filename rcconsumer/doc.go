@@ -43,7 +43,8 @@
 // The list decides only a transaction whose marker is missing, or is more than 32 MiB
 // or 5 s of its own download away. A wrong list can then leak aborted records or skip committed ones.
 // [RequireMarkers] removes those limits, and [TrustAbortedList] the wait. If the log
-// proves that a marker was never written, the partition is held; see [Position.Hold].
+// proves that a marker was never written, the consumer looks the outcome up in
+// __transaction_state. Without a proof, the partition is held; see [Position.Hold].
 //
 // In any case, a batch belongs to its producer's next marker in the log. That can be
 // the wrong marker if the replica has lost one, if the batch arrived after its own, or
