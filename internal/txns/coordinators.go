@@ -45,8 +45,8 @@ func (in *Inspector) gather(ctx context.Context, open []*Finding) *evidence {
 	return e
 }
 
-// transactions returns one broker's transactions of the producers.
-func (in *Inspector) transactions(ctx context.Context, node int32, producers []int64) (described []Transaction, err error) {
+// listIDs returns one broker's transactional IDs of the producers.
+func (in *Inspector) listIDs(ctx context.Context, node int32, producers []int64) (ids []string, err error) {
 	req := kmsg.NewPtrListTransactionsRequest()
 	req.ProducerIDFilters = producers
 	resp, err := req.RequestWith(ctx, in.node(node))
@@ -56,9 +56,17 @@ func (in *Inspector) transactions(ctx context.Context, node int32, producers []i
 	if err != nil {
 		return nil, wrap(kmsg.ListTransactions, node, err)
 	}
-	var ids []string
 	for _, t := range resp.TransactionStates {
 		ids = append(ids, t.TransactionalID)
+	}
+	return ids, nil
+}
+
+// transactions returns one broker's transactions of the producers.
+func (in *Inspector) transactions(ctx context.Context, node int32, producers []int64) (described []Transaction, err error) {
+	ids, err := in.listIDs(ctx, node, producers)
+	if err != nil {
+		return nil, err
 	}
 	states, err := describe(ctx, in.node(node), ids)
 	for _, s := range states {

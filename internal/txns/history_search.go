@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/twmb/franz-go/pkg/kmsg"
+	"github.com/twmb/franz-go/pkg/kerr"
 
 	"example.com/readcommitted/batchdecode"
 	"example.com/readcommitted/internal/broker"
@@ -30,11 +30,19 @@ type historySearch struct {
 	until  int64   // the timestamp after which no state is a proof
 	starts []int64 // the timestamps of the remaining passes
 
-	// candidates are the partitions that can have the states, and failed those of them that the current pass still lacks.
-	candidates, failed []int32
-	readFrom           map[int32]int64 // where each has last been read from, up to until
-	cutShort           bool            // a pass has reached its limit
-	latest             ending
+	candidates []int32         // the partitions that can have the states
+	readFrom   map[int32]int64 // where each has last been read from, up to until
+	current    *searchPass     // nil between two passes
+	cutShort   bool            // a pass has reached its limit
+	latest     ending
+}
+
+// searchPass reads from one timestamp on. It outlives a failure, or each retry would use up more of the limit.
+type searchPass struct {
+	history *History
+	cursors []*logCursor
+	from    map[int32]int64 // the first offset of each cursor that has one
+	reserve int64           // the bytes that it leaves to later passes, unless it has met the transaction
 }
 
 // newHistorySearch takes the timestamps of a record, and of the producer's next marker or NotMarked.
@@ -52,9 +60,9 @@ func newHistorySearch(u Unmarked, writtenAt, markedAt int64) *historySearch {
 }
 
 // run returns what the history shows. After an error, a later call goes on.
-func (s *historySearch) run(ctx context.Context, r *logReader) (ending, error) {
+func (s *historySearch) run(ctx context.Context, r *logReader, brokers []int32) (ending, error) {
 	if s.candidates == nil {
-		s.candidates = r.in.statePartitions(ctx, s.wanted.ProducerID, len(r.topic.Leaders))
+		s.candidates = r.in.statePartitions(ctx, brokers, s.wanted.ProducerID, len(r.topic.Leaders))
 	}
 	for len(s.starts) > 0 && s.mayLearnMore() {
 		if err := s.pass(ctx, r); err != nil {
@@ -74,12 +82,12 @@ func (s *historySearch) mayLearnMore() bool {
 }
 
 // statePartitions returns those that can have a producer's states. That is each one without DESCRIBE on its transactional ID.
-func (in *Inspector) statePartitions(ctx context.Context, producerID int64, partitions int) (all []int32) {
-	req := kmsg.NewPtrListTransactionsRequest()
-	req.ProducerIDFilters = []int64{producerID}
-	resp, _ := req.RequestWith(ctx, in.bounded(in.Client.Request)) // one broker's failure leaves the others' results
-	if resp != nil && len(resp.TransactionStates) == 1 {
-		return []int32{StatePartition(resp.TransactionStates[0].TransactionalID, partitions)}
+func (in *Inspector) statePartitions(ctx context.Context, brokers []int32, producerID int64, partitions int) (all []int32) {
+	ids, _ := eachBroker(brokers, func(node int32) ([]string, error) { // one broker's failure leaves the others' results
+		return in.listIDs(ctx, node, []int64{producerID})
+	})
+	if ids = slices.Compact(ids); len(ids) == 1 {
+		return []int32{StatePartition(ids[0], partitions)}
 	}
 	for partition := range int32(partitions) {
 		all = append(all, partition)
@@ -89,24 +97,20 @@ func (in *Inspector) statePartitions(ctx context.Context, producerID int64, part
 
 // pass reads from starts[0] on.
 func (s *historySearch) pass(ctx context.Context, r *logReader) error {
-	history := NewHistory([]Unmarked{s.wanted})
-	cursors := s.newCursors(history)
-	r.seek(ctx, cursors, s.starts[0])
-	from := make(map[int32]int64)
-	for _, c := range cursors {
-		from[c.partition] = c.next
-		if earlier, read := s.readFrom[c.partition]; read && earlier <= c.next {
-			c.done = true
+	if s.current == nil {
+		s.current = &searchPass{history: NewHistory([]Unmarked{s.wanted}), from: make(map[int32]int64)}
+		s.current.cursors = s.newCursors(s.current.history)
+		if len(s.starts) > 1 {
+			s.current.reserve = *r.left / 2
 		}
 	}
-
-	// A pass that has not met the transaction leaves half of the bytes to the others.
-	half := *r.left / 2
-	err := r.read(ctx, cursors, func() int64 {
-		if len(s.starts) == 1 || history.ending(s.wanted).Doubt == NotEnded {
+	p := s.current
+	s.position(ctx, r)
+	err := r.read(ctx, p.cursors, func() int64 {
+		if p.history.ending(s.wanted).Doubt == NotEnded {
 			return 0
 		}
-		return half
+		return p.reserve
 	})
 	if errors.Is(err, errOverLimit) {
 		s.cutShort = true
@@ -114,42 +118,70 @@ func (s *historySearch) pass(ctx context.Context, r *logReader) error {
 		return err
 	}
 
-	if err := s.endPass(cursors, from); err != nil {
+	if err := s.endPass(); err != nil {
 		return err
 	}
-	if found := history.ending(s.wanted); found.Doubt != NoHistory || s.latest.Doubt == NoHistory {
+	if found := p.history.ending(s.wanted); found.Doubt != NoHistory || s.latest.Doubt == NoHistory {
 		found.TransactionalID = cmp.Or(found.TransactionalID, s.latest.TransactionalID)
 		s.latest = found
 	}
 	return nil
 }
 
-// endPass returns the first failure of a candidate.
-func (s *historySearch) endPass(cursors []*logCursor, from map[int32]int64) (err error) {
-	s.failed = nil
-	for _, c := range cursors {
-		earlier, read := s.readFrom[c.partition]
-		switch {
-		case !slices.Contains(s.candidates, c.partition):
-		case c.err != nil:
-			s.failed = append(s.failed, c.partition)
-			err = cmp.Or(err, c.err)
-		case c.done && from[c.partition] >= 0 && (!read || from[c.partition] < earlier):
-			s.readFrom[c.partition] = from[c.partition]
+// position prepares the cursors that are new, or have failed.
+func (s *historySearch) position(ctx context.Context, r *logReader) {
+	p := s.current
+	var unplaced []*logCursor
+	for _, c := range p.cursors {
+		if c.err != nil && slices.Contains(s.candidates, c.partition) {
+			c.err = nil
+			c.done = false
+		}
+		if _, placed := p.from[c.partition]; !placed && !c.done {
+			unplaced = append(unplaced, c)
 		}
 	}
-	return err
+
+	r.seek(ctx, unplaced, s.starts[0])
+	for _, c := range unplaced {
+		if earlier, read := s.readFrom[c.partition]; read && earlier <= c.next {
+			c.done = true
+		}
+		if !c.done {
+			p.from[c.partition] = c.next
+		}
+	}
+}
+
+// endPass returns the first failure of a candidate instead, if there is one.
+func (s *historySearch) endPass() error {
+	p := s.current
+	for _, c := range p.cursors {
+		if c.err == nil || !slices.Contains(s.candidates, c.partition) {
+			continue
+		}
+		if errors.Is(c.err, kerr.OffsetOutOfRange) { // the cursor would fail for ever
+			s.current = nil
+		}
+		return c.err
+	}
+
+	for _, c := range p.cursors {
+		if from, placed := p.from[c.partition]; placed && c.done {
+			s.readFrom[c.partition] = from
+		}
+	}
+	s.current = nil
+	return nil
 }
 
 func (s *historySearch) newCursors(history *History) (cursors []*logCursor) {
-	partitions, decompressor := s.candidates, codec.New()
-	if len(s.failed) > 0 {
-		partitions = s.failed
-	}
-	for _, partition := range partitions {
+	decompressor := codec.New()
+	for _, partition := range s.candidates {
 		states := history.NewReader()
 		cursors = append(cursors, &logCursor{partition: partition, visit: func(b batchdecode.Batch) (bool, error) {
-			if b.BaseTimestamp() > s.until {
+			// The cleaner replaces the base timestamp of a batch that has a tombstone with a time in the future.
+			if b.MaxTimestamp() > s.until {
 				return false, nil
 			}
 			err := states.addBatch(b, decompressor)

@@ -137,9 +137,11 @@ func (r *logReader) fetch(ctx context.Context, leader int32, cursors []*logCurso
 	r.size = min(2*r.size, maxReadBytes)
 	for _, c := range cursors {
 		part, partErr := fetched.Partition(r.key(c))
-		if failure := cmp.Or(err, partErr); failure != nil {
+		switch failure := cmp.Or(err, partErr); {
+		case errors.Is(failure, broker.ErrOmitted) && fetched.Bytes > 0: // some brokers end a full response early
+		case failure != nil:
 			c.fail(wrap(kmsg.Fetch, leader, failure))
-		} else if !c.done {
+		case !c.done:
 			c.apply(part, fetched.Bytes)
 		}
 	}

@@ -88,7 +88,8 @@ func (in *Inspector) Outcome(ctx context.Context, u Unmarked, offset int64) (Res
 		if t, known := l.traces[key]; known {
 			return t, nil
 		}
-		t, err := in.newLogReader(cluster, u.Topic, &l.left).trace(ctx, u, offset)
+		// A partition whose next marker is far away must leave the history to the transaction's other partitions.
+		t, err := in.newLogReader(cluster, u.Topic, &l.left).trace(ctx, u, offset, l.left/2)
 		if err != nil {
 			return trace{}, fmt.Errorf("%s: %w", u.Name(), err)
 		}
@@ -113,6 +114,9 @@ func (in *Inspector) outcome(ctx context.Context, u Unmarked, traceOf func(*look
 	}
 	defer l.release()
 
+	if l.ending != nil && l.ending.Doubt != "" {
+		return l.ending.Result, nil // no trace could remove the doubt
+	}
 	t, err := traceOf(l, cluster)
 	if err != nil || t.doubt != "" {
 		return Result{Doubt: t.doubt}, err
@@ -121,7 +125,7 @@ func (in *Inspector) outcome(ctx context.Context, u Unmarked, traceOf func(*look
 		if l.search == nil {
 			l.search = newHistorySearch(u, t.writtenAt, t.markedAt)
 		}
-		found, err := l.search.run(ctx, in.newLogReader(cluster, StateTopic, &l.left))
+		found, err := l.search.run(ctx, in.newLogReader(cluster, StateTopic, &l.left), cluster.Brokers)
 		if err != nil {
 			return Result{}, fmt.Errorf("%s: %w", StateTopic, err)
 		}
@@ -131,10 +135,14 @@ func (in *Inspector) outcome(ctx context.Context, u Unmarked, traceOf func(*look
 	return l.ending.in(u.TopicPartition, t.markedAt), nil
 }
 
-var errBatchGone = errors.New("the batch is no longer in the log")
+var (
+	errBatchGone = errors.New("the batch is no longer in the log")
+	// errNoRecords is the result of a slow read from tiered storage.
+	errNoRecords = errors.New("the broker has returned no records before the end of the log")
+)
 
-// trace reads from a transaction's batch to its producer's next marker.
-func (r *logReader) trace(ctx context.Context, u Unmarked, offset int64) (trace, error) {
+// trace reads from a transaction's batch to its producer's next marker, and leaves reserve bytes.
+func (r *logReader) trace(ctx context.Context, u Unmarked, offset, reserve int64) (trace, error) {
 	t := trace{writtenAt: -1, markedAt: NotMarked}
 	found, wentOn := false, false
 	c := &logCursor{partition: u.Partition, next: offset, visit: func(b batchdecode.Batch) (bool, error) {
@@ -157,12 +165,16 @@ func (r *logReader) trace(ctx context.Context, u Unmarked, offset int64) (trace,
 		return true, nil
 	}}
 
-	err := r.read(ctx, []*logCursor{c}, func() int64 { return 0 })
+	err := r.read(ctx, []*logCursor{c}, func() int64 { return reserve })
 	switch {
 	case errors.Is(err, errOverLimit):
 		return trace{doubt: TooLong}, nil
-	case err == nil && c.err == nil && !found:
+	case err != nil || c.err != nil:
+		return trace{}, cmp.Or(err, c.err)
+	case t.markedAt == NotMarked && t.doubt == "" && c.next < c.end:
+		return trace{}, errNoRecords // the unread part may have a marker that is older than the history
+	case !found:
 		return trace{}, errBatchGone
 	}
-	return t, cmp.Or(err, c.err)
+	return t, nil
 }
