@@ -75,14 +75,10 @@ func TestRealUnwrittenMarkerAmongOverlappingTransactions(t *testing.T) {
 	col := rctest.NewCollector(rctest.NewConsumer(t, c, kgo.ConsumeTopics(txn.Topic), kgo.WithLogger(new(rctest.WarningLog))))
 	col.PollTo(t, txn.Topic, 1, 200)
 
-	txn.WriteNext(t)
-	col.PollUntil(t, "the hold", func() bool { return len(col.Errors) > 0 })
-	require.ErrorAs(t, col.Errors[0], new(*rcconsumer.AnomalyError))
-	seen := len(col.Records[txn.Topic][1])
-	col.PollUntil(t, "the other partitions", func() bool { return len(col.Records[txn.Topic][1]) > seen+100 })
-	pos, _ := col.Consumer.Position(txn.Topic, 0)
-	require.Equal(t, txn.Outcome.First, pos.Next)
-	require.False(t, pos.CaughtUp())
+	got := col.PollTo(t, txn.Topic, 0, txn.WriteNext(t)+1)
+	require.Empty(t, col.Errors)
+	require.False(t, slices.ContainsFunc(got, func(r rctest.LogRecord) bool { return strings.Contains(r.Value, "unmarked") }))
+	require.True(t, slices.ContainsFunc(got, func(r rctest.LogRecord) bool { return r.Value == "0-next-b" }))
 
 	byKgo := expectedLogOf(c, txn.Topic).kgoRead(t, 0, txn.Outcome.First, txn.Outcome.Last, kgo.ReadCommitted())
 	require.Contains(t, byKgo[0].Value, "unmarked", "kgo returns the aborted record")
