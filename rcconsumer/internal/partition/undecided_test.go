@@ -179,11 +179,9 @@ func TestUndecidedRecordsPrecedeAnObstacle(t *testing.T) {
 		"compacted tail": {func(f *fixture) {
 			if f.p.cursor.Wait().LooksAhead() {
 				f.fail(kerr.InvalidRequest)
-				for range pass.MaxWaitTime/time.Second + 1 {
-					f.p.Tick(time.Second)
-				}
 				return
 			}
+			f.p.Tick(time.Second)
 			f.respond(records(20), func(pr *Response) { pr.Probe = true })
 			if f.p.cursor.StartCheck() {
 				f.p.cursor.FinishCheck(f.p.cursor.EmptySince(), broker.TailLocal, time.Now())
@@ -351,11 +349,13 @@ func TestOutcomesLastUntilTheLogMayHaveChanged(t *testing.T) {
 func TestWaitStaysOverAfterASeekBack(t *testing.T) {
 	f := newFixture(t, Config{ReplicaFetchBytes: 1000}, exactly(10))
 	f.respond(records(20, data(10, 10).Txn(7).Size(1000)))
-	f.p.Tick(2 * pass.MaxWaitTime)
-	f.respond(records(20, data(11, 11).Txn(7)))
-	f.take(2)
-	f.p.Seek(at(11))
-	f.respond(records(20, data(11, 11).Txn(7), data(12, 12).Txn(7)))
+	for offset := int64(11); offset <= 13; offset++ {
+		f.p.Tick(maxTimePerMiB)
+		f.respond(records(20, data(offset, offset).Txn(7)))
+	}
+	f.take(4)
+	f.p.Seek(at(13))
+	f.respond(records(20, data(13, 13).Txn(7), data(14, 14).Txn(7)))
 	f.take(2)
 }
 

@@ -10,7 +10,8 @@ import (
 // twoMembers returns a member with a turn, and one for which the pool has no room.
 func twoMembers(t *testing.T) (first, second *Member, r Request) {
 	pool := NewPool(48 * miB)
-	first, second = pool.NewMember(), pool.NewMember()
+	first = pool.NewMember()
+	second = pool.NewMember()
 	r = Request{Wanted: 30 * miB, Now: time.Now()}
 	require.True(t, asks(first, r))
 	return first, second, r
