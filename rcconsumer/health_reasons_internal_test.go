@@ -91,7 +91,7 @@ func TestCauseSummariesAreUnique(t *testing.T) {
 		seen[c.summary] = true
 		seen[string(c.cause)] = true
 	}
-	require.Len(t, causeSummaries, 23)
+	require.Len(t, causeSummaries, 24)
 }
 
 func TestErrorCauseAndSummary(t *testing.T) {

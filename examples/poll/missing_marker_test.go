@@ -49,7 +49,7 @@ func TestRealProgramsGetPastAMissingMarker(t *testing.T) {
 	for i, txn := range twice {
 		t.Run(fmt.Sprint("two in a row ", i), func(t *testing.T) { newIncident(t, c, db, txn).findOutcomes() })
 	}
-	c.EraseHistory(t)
+	c.CompactHistory(t, txns...)
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {
 			in := newIncident(t, c, db, test.txn)

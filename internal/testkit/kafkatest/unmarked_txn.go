@@ -1,7 +1,7 @@
 package kafkatest
 
 import (
-	"cmp"
+	"bytes"
 	"context"
 	"fmt"
 	"math"
@@ -120,22 +120,28 @@ func (c *Cluster) endDuringOutage(t testing.TB, replica *localkafka.Node, other 
 	}
 }
 
-// EraseHistory deletes all records of __transaction_state, so that no lookup finds an outcome. It needs a private cluster.
-func (c *Cluster) EraseHistory(t testing.TB) {
+// CompactHistory has the cleaner remove the transactions' outcomes from __transaction_state, and fences their producers.
+// It needs a private cluster.
+func (c *Cluster) CompactHistory(t testing.TB, txns ...*UnmarkedTxn) {
 	t.Helper()
 	const topic = "__transaction_state"
-	altered, err := c.Admin().AlterTopicConfigs(t.Context(), []kadm.AlterConfig{{Name: "cleanup.policy", Value: new("compact,delete")}}, topic)
+	eager := []kadm.AlterConfig{{Name: "segment.ms", Value: new("1")}, {Name: "min.cleanable.dirty.ratio", Value: new("0")}}
+	altered, err := c.Admin().AlterTopicConfigs(t.Context(), eager, topic)
 	require.NoError(t, err)
 	require.NoError(t, altered[0].Err)
-	Wait(t, "the deletion", func(ctx context.Context) (string, bool) {
-		ends, err := c.Admin().ListEndOffsets(ctx, topic)
-		if err = cmp.Or(err, ends.Error()); err == nil {
-			var deleted kadm.DeleteRecordsResponses
-			deleted, err = c.Admin().DeleteRecords(ctx, ends.Offsets())
-			err = cmp.Or(err, deleted.Error())
-		}
-		return fmt.Sprint(err), err == nil
-	})
+	topics, err := c.Admin().ListTopics(t.Context(), topic)
+	require.NoError(t, err)
+
+	for _, u := range txns {
+		Wait(t, "the cleaner", func(context.Context) (string, bool) {
+			c.Fence(t, u.TransactionalID) // only a write rolls a segment
+			states := 0
+			for partition := range topics[topic].Partitions {
+				states += bytes.Count(c.FetchPartition(t, FetchSpec{Topic: topic, Partition: partition}).RecordBatches, []byte(u.Topic))
+			}
+			return fmt.Sprint(states, " states name the topic"), states == 0
+		})
+	}
 }
 
 // WriteNext writes and ends the producer's next transaction, and returns its last offset. Only a Quiet one needs that.
