@@ -83,6 +83,7 @@ var brokerCommands = []brokerCommand{
 	{args: "txn list", results: map[part]string{"": `app .* Ongoing`}, oldCode: cli.ExitUndecided},
 	{args: "txn describe app", results: map[part]string{"": `app .* Ongoing .* orders/0`}, oldCode: cli.ExitUndecided},
 	{args: "txn abort orders/0@4", code: cli.ExitError, results: map[part]string{orders0: `running: transactional ID "app"`}, oldCode: cli.ExitUndecided},
+	{args: "txn commit orders/0@4", code: cli.ExitError, results: map[part]string{orders0: `running: transactional ID "app"`}, oldCode: cli.ExitUndecided},
 	{args: "txn terminate app", results: map[part]string{"": `ongoing in 1 partition: orders/0`}, oldCode: cli.ExitError},
 }
 

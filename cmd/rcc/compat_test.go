@@ -174,6 +174,7 @@ func TestOutputKeysAreStable(t *testing.T) {
 		"txn-describe":  {"txn describe open nobody -J" + brokers, 1},
 		"txn-producers": {"txn producers -J " + held + brokers, 0},
 		"txn-abort":     {"txn abort -J " + held + "/0@0" + brokers, 1},
+		"txn-commit":    {"txn commit -J " + held + "/0@0" + brokers, 1},
 		"txn-terminate": {"txn terminate open -J" + brokers, 0},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -55,6 +55,7 @@ var commandLines = []commandLine{
 	{"txn hanging", "$P", connects | takesPartition | gates},
 	{"txn producers", "$P", connects | takesPartition},
 	{"txn abort", "$P@0", connects | takesPartition},
+	{"txn commit", "$P@0", connects | takesPartition},
 	{"txn list", "", connects},
 	{"txn describe", "id", connects},
 	{"txn terminate", "id", connects},
@@ -174,10 +175,10 @@ func TestSameSituationHasSameExitCode(t *testing.T) {
 			"unknown topic, partition or path", takesPartition,
 			[]setting{{broker, "nope/0"}, {broker, "orders/7"}, {"", filepath.Join(t.TempDir(), "nope-0")}},
 			"0", failed, undecided,
-			codes{"txn abort": undecided},
+			codes{"txn abort": undecided, "txn commit": undecided},
 		},
 		// producers goes on to the other arguments, and marks its table as incomplete.
-		{"no DESCRIBE", takesPartition, []setting{denied()}, "0", failed, undecided, codes{"txn abort": undecided, "txn producers": undecided}},
+		{"no DESCRIBE", takesPartition, []setting{denied()}, "0", failed, undecided, codes{"txn abort": undecided, "txn commit": undecided, "txn producers": undecided}},
 		{"no READ", fetches, []setting{denied(kmsg.Fetch)}, "0", failed, undecided, nil},
 		{"offset beyond the end", takesOffset, healthy, "99", ok, undecided, nil},
 		// For lag, 3 means that the limit is exceeded.
@@ -219,7 +220,7 @@ func TestEveryCommandSpellsAPartitionTheSameWay(t *testing.T) {
 	for _, line := range commandLinesWith(takesPartition) {
 		for _, valid := range []string{"orders/1", "orders/001"} {
 			code, output := line.run(t, setting{broker, valid}, "0")
-			if line.path == "txn abort" {
+			if line.path == "txn abort" || line.path == "txn commit" {
 				require.Contains(t, output, "no open transaction starts at orders/1@0")
 				continue
 			}

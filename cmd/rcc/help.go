@@ -35,7 +35,8 @@ verdict, so these commands then exit with 4. Other commands exit with 1.
 Special cases:
   - If an ACL is missing, txn list, describe and producers print the permitted
     results and exit with 4.
-  - txn abort exits with 4 if it connects but cannot inspect the partition.
+  - txn abort and commit exit with 4 if they connect but cannot inspect the
+    partition, or refuse because the outcome is unknown.
   - If --from or @OFFSET is beyond the end of the log, a command that gives a
     verdict exits with 4, and any other with 0.
   - A corrupt batch gives 3. lag exits with 4, because its 3 means high lag.

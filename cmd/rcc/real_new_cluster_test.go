@@ -95,7 +95,7 @@ func testInternalTopics(t *testing.T, c *kafkatest.Cluster) {
 
 	for _, line := range []string{
 		"consume T -e hw", "explain T/0@0", "count T", "timeline T", "lag T", "check audit T",
-		"txn blocked", "txn hanging", "txn list --duration-filter 0", "txn producers T", "txn abort T/0@0",
+		"txn blocked", "txn hanging", "txn list --duration-filter 0", "txn producers T", "txn abort T/0@0", "txn commit T/0@0",
 		"check", "check plan", "check list", "check cleanup",
 	} {
 		rcc(line)

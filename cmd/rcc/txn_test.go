@@ -16,6 +16,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"example.com/readcommitted/internal/testkit/kafkatest"
+	"example.com/readcommitted/internal/txns"
 )
 
 // txnCLI runs rcc txn with these connection flags.
@@ -144,6 +145,10 @@ func TestRealTxnHiddenIDsAreNeverHanging(t *testing.T) {
 	}
 	require.Contains(t, rcc.run(t, 3, "blocked -J"), `"incomplete":"missing ACL: DESCRIBE on all topics"`)
 	require.Equal(t, []string{"-1 unknown", "1 hanging"}, rcc.rows(t, 3, hanging+" forbidden", "findings", "partition verdict"))
+
+	require.Contains(t, unwrap(rcc.run(t, 4, "commit "+topic+"/1@0")), "cannot read __transaction_state: Fetch: TOPIC_AUTHORIZATION_FAILED, missing ACL: READ on the topic")
+	c.Grant(t, user.Name, kafkatest.OnTopic(kadm.OpRead, txns.StateTopic))
+	require.Contains(t, unwrap(rcc.run(t, 4, "commit "+topic+"/1@0")), txns.NoHistory)
 
 	// A user who may fence but not write the marker does neither.
 	idle := c.Producer(t, kafkatest.ProducerConfig{TransactionalID: "idle", TransactionVersion: 1})

@@ -8,6 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"example.com/readcommitted/cmd/rcc/internal/cli"
@@ -57,36 +58,40 @@ func (o *offsetsTxn) begin(partition int32, offset int64) {
 
 // end returns once the coordinator has dealt with the markers.
 func (o *offsetsTxn) end(commit bool) {
-	require.NoError(o.t, o.producer.TryEnd(o.t.Context(), commit))
-	kafkatest.Wait(o.t, "the end of the transaction", func(ctx context.Context) (string, bool) {
-		described, err := o.cluster.Admin().DescribeTransactions(ctx, o.id)
-		state := described[o.id].State
+	endAndWait(o.t, o.cluster, o.producer, o.id, commit)
+}
+
+func endAndWait(t *testing.T, c *kafkatest.Cluster, p *kafkatest.Producer, id string, commit bool) {
+	require.NoError(t, p.TryEnd(t.Context(), commit))
+	kafkatest.Wait(t, "the end of the transaction", func(ctx context.Context) (string, bool) {
+		described, err := c.Admin().DescribeTransactions(ctx, id)
+		state := described[id].State
 		return fmt.Sprint(state, err), state == "CompleteCommit" || state == "CompleteAbort"
 	})
 }
 
-func (o *offsetsTxn) moveGroup(offset string) {
-	runbook := &incident{operator: newOperator(o.t, o.cluster, runbookPath), topic: o.topic, group: o.group}
-	require.Zero(o.t, runbook.follow("--to-earliest", "--to-earliest", "--to-offset "+offset))
-}
-
-// endHanging follows the guide for the producer's hanging transaction, whose pending offset is 2, and returns its outcome.
+// endHanging runs the command that count prints for the producer's hanging transaction, and returns its outcome.
 func (o *offsetsTxn) endHanging() (outcome string) {
 	require.Equal(o.t, cli.ExitUndecided, o.run("rcc count", "orders", "__consumer_offsets"), "another transaction there has ended without a marker")
-	entry := regexp.MustCompile(fmt.Sprintf(`__consumer_offsets/0, offsets (\d+) to (\d+): hanging, outcome (\w+)\n  producer %d,`, o.producer.ID()))
+	entry := regexp.MustCompile(fmt.Sprintf(`: hanging, outcome (\w+)\n  producer %d,.*\n(?:.+\n)*?    rcc (txn .+)`, o.producer.ID()))
 	hanging := entry.FindStringSubmatch(o.output)
 	require.NotNil(o.t, hanging, o.output)
-	first, last, outcome := hanging[1], hanging[2], hanging[3]
 	require.NotContains(o.t, o.output, fmt.Sprintf(":%d=", o.producer.ID()), "no entry moves an LSO")
+	o.rcc(cli.ExitOK, hanging[2]+" --yes")
+	return hanging[1]
+}
 
-	require.Zero(o.t, o.follow("> unmarked.json", guideNumbers, fmt.Sprintf("__consumer_offsets/0 first=%s last=%s producer=%d", first, last, o.producer.ID())))
-	require.Zero(o.t, o.follow("OffsetsMessageFormatter"))
-	require.Equal(o.t, fmt.Sprintf("[%q,0,2]\n", o.topic), o.output)
-	o.rcc(cli.ExitOK, "txn abort --yes __consumer_offsets/0@"+first)
-	if outcome == "committed" {
-		o.moveGroup("2")
-	}
-	return outcome
+// requireKgoStartsAt checks the first record of a kgo member, which commits nothing.
+func (o *offsetsTxn) requireKgoStartsAt(value string) {
+	client := o.cluster.Client(o.t, kgo.ConsumeTopics(o.topic), kgo.ConsumerGroup(o.group), kgo.DisableAutoCommit(), kgo.FetchIsolationLevel(kgo.ReadCommitted()))
+	defer client.Close()
+	var records []*kgo.Record
+	kafkatest.Wait(o.t, "kgo's first record", func(ctx context.Context) (string, bool) {
+		fetches := client.PollFetches(ctx)
+		records = fetches.Records()
+		return fmt.Sprint(fetches.Err()), len(records) > 0
+	})
+	require.Equal(o.t, value, string(records[0].Value))
 }
 
 // An operator follows kafka-faults.md after three transactions have ended while __consumer_offsets had no leader.
@@ -125,9 +130,11 @@ func TestRealUnwrittenMarkerOfOffsets(t *testing.T) {
 	otherMember.end(false)
 
 	require.Equal(t, "committed", committed.endHanging())
+	committed.requireKgoStartsAt("c")
 	require.Equal(t, "c\n", committed.rcc(cli.ExitOK, "consume TOPIC -q -e stable -f %v -g "+committed.group))
 
 	require.Equal(t, "aborted", quiet.endHanging())
+	quiet.requireKgoStartsAt("b")
 	require.Equal(t, "bc\n", quiet.rcc(cli.ExitOK, "consume TOPIC -q -e stable -f %v -g "+quiet.group), "b has no output yet")
 
 	require.Equal(t, "c\n", aborted.rcc(cli.ExitOK, "consume TOPIC -q -e stable -f %v -g "+aborted.group), "b is skipped")

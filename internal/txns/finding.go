@@ -56,6 +56,7 @@ type Finding struct {
 	Age     time.Duration
 	Verdict Verdict
 	Reason  string
+	Proof   Proof // only of a hanging transaction, and only after [Inspector.Prove]
 
 	err       error // from the leader
 	followers followers

@@ -43,7 +43,7 @@ type Inspector struct {
 	OnProgress func(done, total int)
 	// OnConfirm, if set, is called before the wait for ConfirmAfter.
 	OnConfirm func()
-	// OnFence, if set, is called when Abort has fenced a producer, or with the
+	// OnFence, if set, is called when End has fenced a producer, or with the
 	// error if an ACL prevents that.
 	OnFence func(denied error)
 }

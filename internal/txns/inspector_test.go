@@ -132,7 +132,7 @@ func TestIncompleteEvidenceIsUnknown(t *testing.T) {
 				f.in.OnConfirm = func() { f.fail(tt.key, tt.fault) }
 				require.Contains(t, f.blocked(t, Unknown)[0].Reason, tt.reason, "fault in the last round")
 				require.Contains(t, f.blocked(t, Unknown)[0].Reason, tt.reason, "fault in all rounds")
-				require.ErrorContains(t, f.in.Abort(t.Context(), hanging), tt.reason)
+				require.ErrorContains(t, f.in.End(t.Context(), hanging, Abort, false), tt.reason)
 				require.Zero(t, f.markers.Hits())
 			})
 		})
@@ -177,15 +177,15 @@ func TestRetriableErrorIsRetried(t *testing.T) {
 
 func TestAbortRechecksBeforeWriting(t *testing.T) {
 	withFixture(t, func(t *testing.T, f *fixture) {
-		require.ErrorContains(t, f.in.Abort(t.Context(), f.blocked(t, Running)[0]), "is running")
+		require.ErrorContains(t, f.in.End(t.Context(), f.blocked(t, Running)[0], Abort, false), "is running")
 		forgotten := f.forget()
 		hanging := f.blocked(t, Hanging)[0]
 		f.producer.Produce(t, "orders", 0, kafkatest.Values("c"))
-		require.ErrorContains(t, f.in.Abort(t.Context(), hanging), "still writing")
+		require.ErrorContains(t, f.in.End(t.Context(), hanging, Abort, false), "still writing")
 		forgotten.Remove()
-		require.ErrorContains(t, f.in.Abort(t.Context(), hanging), "changed to running")
+		require.ErrorContains(t, f.in.End(t.Context(), hanging, Abort, false), "changed to running")
 		f.producer.Commit(t)
-		require.ErrorContains(t, f.in.Abort(t.Context(), hanging), "has ended")
+		require.ErrorContains(t, f.in.End(t.Context(), hanging, Abort, false), "has ended")
 		require.Zero(t, f.markers.Hits())
 	})
 }
@@ -194,7 +194,7 @@ func TestAbortSendsOneMarker(t *testing.T) {
 	withFixture(t, func(t *testing.T, f *fixture) {
 		f.forget()
 		f.fail(kmsg.WriteTxnMarkers, kfake.Fault{Err: kerr.RequestTimedOut})
-		require.ErrorContains(t, f.in.Abort(t.Context(), f.blocked(t, Hanging)[0]), "may or may not")
+		require.ErrorContains(t, f.in.End(t.Context(), f.blocked(t, Hanging)[0], Abort, false), "may or may not")
 		require.Equal(t, 1, f.markers.Hits())
 	})
 }
@@ -210,12 +210,12 @@ func TestListOffsetsCarriesTheLeaderEpoch(t *testing.T) {
 	})
 }
 
-func TestAfterAbortFollowsTheLeader(t *testing.T) {
+func TestAfterEndFollowsTheLeader(t *testing.T) {
 	withFixture(t, func(t *testing.T, f *fixture) {
 		found := f.blocked(t, Running)[0]
 		f.producer.Abort(t)
 		require.NoError(t, f.Fake().MoveTopicPartition("orders", 0, 1))
-		lso, _, err := f.in.AfterAbort(t.Context(), found)
+		lso, _, err := f.in.AfterEnd(t.Context(), found)
 		require.NoError(t, err)
 		require.EqualValues(t, 4, lso)
 	})

@@ -91,10 +91,10 @@ func (f *lookupFixture) transaction(age time.Duration, epoch int16, commits bool
 	f.state(age, complete, epoch+1)
 }
 
-// commit writes the whole history of epoch 0.
-func (f *lookupFixture) commit(age time.Duration) {
-	f.state(age, kmsg.TransactionStateEmpty, 0)
-	f.transaction(age, 0, true)
+// commit writes the whole history of epoch 0, an hour ago.
+func (f *lookupFixture) commit() {
+	f.state(time.Hour, kmsg.TransactionStateEmpty, 0)
+	f.transaction(time.Hour, 0, true)
 }
 
 // fill writes another producer's states.
@@ -197,7 +197,7 @@ func TestLookupWithoutProofStaysWithinItsLimitAndIsNotRepeated(t *testing.T) {
 func TestProcessLooksATransactionUpOnce(t *testing.T) {
 	withLookup(t, func(t *testing.T, f *lookupFixture) {
 		f.fill(f.home, time.Hour, testLimit/8)
-		f.commit(time.Hour)
+		f.commit()
 		f.unmarked("orders", time.Hour, time.Hour)
 		f.unmarked("payments", time.Hour, time.Hour)
 		var wg sync.WaitGroup
@@ -221,7 +221,7 @@ func TestLookupGoesOnWhereItHasFailed(t *testing.T) {
 	withLookup(t, func(t *testing.T, f *lookupFixture) {
 		const before = testLimit / 4
 		f.fill(f.home, time.Hour, before)
-		f.commit(time.Hour)
+		f.commit()
 		f.unmarked("orders", time.Hour, time.Hour)
 		f.onFetch = func(p *kmsg.FetchResponseTopicPartition) {
 			if f.downloaded.Load() > before/4 {
@@ -253,7 +253,7 @@ func TestLookupSucceedsOnceAFaultHasEnded(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			withLookup(t, func(t *testing.T, f *lookupFixture) {
-				f.commit(time.Hour)
+				f.commit()
 				f.unmarked("orders", time.Hour, time.Hour)
 				f.hideID()
 				fault := f.Fake().Fault(kfake.Fault{Keys: []kmsg.Key{tt.key}, Topic: StateTopic, Err: tt.err, Count: -1})
@@ -271,7 +271,7 @@ func TestLookupSucceedsOnceAFaultHasEnded(t *testing.T) {
 
 func TestLookupNeedsNoOtherPartitionOfTheHistory(t *testing.T) {
 	withLookup(t, func(t *testing.T, f *lookupFixture) {
-		f.commit(time.Hour)
+		f.commit()
 		f.unmarked("orders", time.Hour, time.Hour)
 		f.hideID()
 		other := (f.home + 1) % statePartitions
@@ -292,7 +292,7 @@ func TestLookupFindsTheIDDespiteASilentBroker(t *testing.T) {
 func TestLookupReadsPastACleanedTombstone(t *testing.T) {
 	withLookup(t, func(t *testing.T, f *lookupFixture) {
 		f.fill(f.home, time.Hour, fillerBytes)
-		f.commit(time.Hour)
+		f.commit()
 		f.unmarked("orders", time.Hour, time.Hour)
 		tombstone := bt.Data(0, 0).With(bt.Record{Timestamp: f.ago(time.Hour)}).DeleteHorizon(f.ago(-24 * time.Hour))
 		f.onFetch = func(p *kmsg.FetchResponseTopicPartition) {
@@ -307,14 +307,14 @@ func TestLookupReadsPastACleanedTombstone(t *testing.T) {
 
 func TestLookupTakesNoHistoryFromAfterTheNextMarker(t *testing.T) {
 	withLookup(t, func(t *testing.T, f *lookupFixture) {
-		f.commit(time.Hour)
+		f.commit()
 		f.unmarked("orders", time.Hour, time.Hour)
 		f.unmarked("payments", 2*time.Hour, 2*time.Hour)
 		f.requireOutcome("orders", provenCommit)
 		f.requireOutcome("payments", Result{Doubt: TooYoung})
 	})
 	withLookup(t, func(t *testing.T, f *lookupFixture) {
-		f.commit(time.Hour)
+		f.commit()
 		f.unmarked("orders", 2*time.Hour, 2*time.Hour)
 		f.onFetch = func(p *kmsg.FetchResponseTopicPartition) {
 			if f.downloaded.Load() > 0 && p.HighWatermark == 3 {
@@ -331,7 +331,7 @@ func TestLookupTakesNoHistoryFromAfterTheNextMarker(t *testing.T) {
 
 func TestLookupHasNoProofForTwoTransactionsOfAnEpoch(t *testing.T) {
 	withLookup(t, func(t *testing.T, f *lookupFixture) {
-		f.commit(time.Hour)
+		f.commit()
 		f.ForgeLog(t, "orders", nil, f.data(0, 0, time.Hour), f.data(1, 1, time.Hour), f.data(2, 0, time.Hour))
 		f.requireOutcome("orders", Result{Doubt: Ambiguous})
 	})
@@ -339,7 +339,7 @@ func TestLookupHasNoProofForTwoTransactionsOfAnEpoch(t *testing.T) {
 
 func TestDistantMarkerLeavesTheHistoryToOtherPartitions(t *testing.T) {
 	withLookup(t, func(t *testing.T, f *lookupFixture) {
-		f.commit(time.Hour)
+		f.commit()
 		log := bt.Log{f.data(0, 0, time.Hour)}
 		for offset := range int64(2 * testLimit / fillerBytes) {
 			log = append(log, f.data(offset+1, 1, time.Hour).Size(fillerBytes))

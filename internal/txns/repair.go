@@ -15,15 +15,19 @@ import (
 	"example.com/readcommitted/internal/broker"
 )
 
-// Abort rechecks a hanging transaction and writes its abort marker. It refuses any
-// other verdict: Kafka accepts a marker in a running transaction and later commits
+// End rechecks a hanging transaction and writes a marker that [Proof.Refusal] allows. It refuses
+// any other verdict: Kafka accepts a marker in a running transaction and later commits
 // the rest of it.
 //
 // A marker is unconditional, and a silent producer may yet add the partition and
-// commit. Abort therefore fences the producer first, if the ACLs allow it.
-func (in *Inspector) Abort(ctx context.Context, f Finding) error {
+// commit. End therefore fences the producer first, if the ACLs allow it. The marker has
+// the records' epoch, so Kafka refuses it if the producer has since written in a later one.
+func (in *Inspector) End(ctx context.Context, f Finding, m Marker, force bool) error {
 	if f.Verdict != Hanging {
 		return fmt.Errorf("no marker written: the transaction is %s", f.Verdict)
+	}
+	if err := f.Proof.Refusal(m, force); err != nil {
+		return fmt.Errorf("no marker written: %w", err)
 	}
 	f, err := in.reconfirm(ctx, f)
 	if err == nil && f.Unfenced() {
@@ -32,14 +36,14 @@ func (in *Inspector) Abort(ctx context.Context, f Finding) error {
 	if err != nil {
 		return fmt.Errorf("no marker written: %w", cmp.Or(ctx.Err(), err))
 	}
-	return in.writeAbortMarker(ctx, f)
+	return in.writeMarker(ctx, f, m)
 }
 
-// ErrProducerActive is the reason to refuse an abort if [Finding.ProducerActive].
+// ErrProducerActive is the reason to refuse a marker if [Finding.ProducerActive].
 var ErrProducerActive = errors.New("the producer is running transactions, and the marker could land in its next one")
 
 // reconfirm returns the current state of a hanging transaction, or the reason why
-// it must not be aborted.
+// it must not get a marker.
 func (in *Inspector) reconfirm(ctx context.Context, f Finding) (Finding, error) {
 	switch current := in.confirm(ctx, []Finding{f}); {
 	case len(current) == 0:
@@ -59,7 +63,7 @@ func (in *Inspector) fenceOwner(ctx context.Context, f Finding) (Finding, error)
 	// checks that ACL first, so a marker for a nonexistent partition tests it and writes nothing.
 	probe := f
 	probe.Partition = math.MaxInt32
-	if err := in.sendAbortMarker(ctx, probe); errors.Is(err, kerr.ClusterAuthorizationFailed) {
+	if err := in.sendMarker(ctx, probe, Abort); errors.Is(err, kerr.ClusterAuthorizationFailed) {
 		return f, err
 	}
 	err := in.fence(ctx, f.owner)
@@ -76,10 +80,10 @@ func (in *Inspector) fenceOwner(ctx context.Context, f Finding) (Finding, error)
 	return f, err
 }
 
-// writeAbortMarker never retries, because a second marker could land in the
+// writeMarker never retries, because a second marker could land in the
 // producer's next transaction.
-func (in *Inspector) writeAbortMarker(ctx context.Context, f Finding) error {
-	err := in.sendAbortMarker(ctx, f)
+func (in *Inspector) writeMarker(ctx context.Context, f Finding, m Marker) error {
+	err := in.sendMarker(ctx, f, m)
 	code, ok := errors.AsType[*kerr.Error](err)
 	rejected := ok && !code.Retriable
 	if err == nil || rejected || errors.Is(err, errUnsupported) {
@@ -88,8 +92,9 @@ func (in *Inspector) writeAbortMarker(ctx context.Context, f Finding) error {
 	return fmt.Errorf("the marker may or may not have been written: %w", err)
 }
 
-func (in *Inspector) sendAbortMarker(ctx context.Context, f Finding) error {
+func (in *Inspector) sendMarker(ctx context.Context, f Finding, m Marker) error {
 	marker := kmsg.NewWriteTxnMarkersRequestMarker()
+	marker.Committed = m == Commit
 	marker.ProducerID = f.ProducerID
 	marker.ProducerEpoch = f.ProducerEpoch
 	marker.CoordinatorEpoch = max(0, f.CoordinatorEpoch) // a higher epoch would fence the coordinator
@@ -99,24 +104,24 @@ func (in *Inspector) sendAbortMarker(ctx context.Context, f Finding) error {
 	resp, err := req.RequestWith(ctx, in.bounded(in.Client.Broker(int(f.Leader)).Request))
 	if err == nil {
 		err = broker.ErrOmitted
-		if m := resp.Markers; len(m) > 0 && len(m[0].Topics) > 0 && len(m[0].Topics[0].Partitions) > 0 {
-			err = kerr.ErrorForCode(m[0].Topics[0].Partitions[0].ErrorCode)
+		if r := resp.Markers; len(r) > 0 && len(r[0].Topics) > 0 && len(r[0].Topics[0].Partitions) > 0 {
+			err = kerr.ErrorForCode(r[0].Topics[0].Partitions[0].ErrorCode)
 		}
 	}
 	return wrap(kmsg.WriteTxnMarkers, f.Leader, err)
 }
 
-// AfterAbort returns the LSO of an aborted transaction's partition, and the next
+// AfterEnd returns the LSO of an ended transaction's partition, and the next
 // transaction that holds it, if any.
-func (in *Inspector) AfterAbort(ctx context.Context, aborted Finding) (lso int64, next []Finding, err error) {
-	scope := []TopicPartition{aborted.TopicPartition}
+func (in *Inspector) AfterEnd(ctx context.Context, ended Finding) (lso int64, next []Finding, err error) {
+	scope := []TopicPartition{ended.TopicPartition}
 	if next, err = in.Blocked(ctx, scope); err != nil {
 		return -1, nil, err
 	}
-	if slices.ContainsFunc(next, func(f Finding) bool { return f.StartOffset == aborted.StartOffset }) {
+	if slices.ContainsFunc(next, func(f Finding) bool { return f.StartOffset == ended.StartOffset }) {
 		return next[0].LastStableOffset, next, errors.New("the transaction is still open")
 	}
-	lso, err = in.lastStableOffset(ctx, aborted.TopicPartition)
+	lso, err = in.lastStableOffset(ctx, ended.TopicPartition)
 	return lso, next, err
 }
 

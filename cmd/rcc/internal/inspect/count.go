@@ -22,10 +22,11 @@ Consumers get the plain and committed records below the last stable offset (LSO)
 
 On a topic, count also lists each transaction without a marker, up to 1,000 for a
 partition, and looks up its outcome in __transaction_state. That needs the READ ACL
-on that topic. It prints the value of RCCONSUMER_OUTCOMES that lets a held consumer
-go on. The records still count as UNKNOWN, and the exit code is 4. If the history
-proves no outcome, count says why. A hanging transaction gets its outcome too, but
-no entry, and counts as OPEN; finding one needs the ACLs of rcc txn hanging.`
+on that topic. It says whether the default consumer stops there, and prints the value
+of RCCONSUMER_OUTCOMES that lets it go on. The records still count as UNKNOWN, and
+the exit code is 4. If the history proves no outcome, count says why. A hanging
+transaction counts as OPEN, and gets the command that ends it instead of an entry;
+finding one needs the ACLs of rcc txn hanging.`
 
 // NewCountCommand returns the rcc count command.
 func NewCountCommand(a *cli.App) *cobra.Command {

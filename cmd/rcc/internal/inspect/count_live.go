@@ -3,12 +3,13 @@ package inspect
 import (
 	"context"
 	"fmt"
+	"maps"
+	"slices"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"example.com/readcommitted/cmd/rcc/internal/cli"
 	"example.com/readcommitted/cmd/rcc/internal/leader"
-	"example.com/readcommitted/segment"
 )
 
 // countLive adds every partition that can be read, and returns the gravest failure.
@@ -20,7 +21,7 @@ func (r *countReport) countLive(ctx context.Context, t *target, client *kgo.Clie
 	scans := map[*leader.Partition]*markerless{}
 	plan := func(l *live) (scanSpec, error) {
 		scans[l.at] = newMarkerless(l.sampled)
-		return scanSpec{needed: l.sampled.hw, visitor: segment.Visitor{Transaction: scans[l.at].add}}, nil
+		return scanSpec{needed: l.sampled.hw, visitor: scans[l.at].visitor()}, nil
 	}
 	var unmarked, open []*unmarkedTxn
 	var failed cli.Failures
@@ -41,14 +42,21 @@ func (r *countReport) countLive(ctx context.Context, t *target, client *kgo.Clie
 			t.problems.Undecided = true
 		}
 		r.add(origin{topic: p.Topic, partition: p.Index}, result.summary)
+		scans[p].finish()
 		unmarked = append(unmarked, scans[p].ended...)
 		open = append(open, scans[p].open...)
 	}
 
-	unmarked = append(unmarked, lt.hanging(ctx, t.topic, open)...)
+	hanging := lt.hanging(ctx, t.topic, open)
+	unmarked = slices.AppendSeq(unmarked, maps.Keys(hanging))
 	lt.findOutcomes(ctx, t.topic, unmarked)
 	r.setUnmarked(unmarked)
 	r.connection = t.app.ConnectionFlags()
+	for u, f := range hanging {
+		next := f.WithProof(proofOf(f, r.Unmarked)).Next(r.connection...)
+		u.NextAdvice = next.Advice
+		u.NextCommand = next.Command
+	}
 	if ctx.Err() != nil && len(failed) == 0 {
 		return cli.ErrInterrupted
 	}

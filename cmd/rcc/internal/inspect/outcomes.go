@@ -18,7 +18,7 @@ import (
 
 // hanging returns the open transactions that no coordinator will end. The history cannot tell: a running transaction
 // may end between the count and the lookup. It also is too large to read for each count of a busy topic.
-func (lt *liveTopic) hanging(ctx context.Context, topic string, open []*unmarkedTxn) (hanging []*unmarkedTxn) {
+func (lt *liveTopic) hanging(ctx context.Context, topic string, open []*unmarkedTxn) map[*unmarkedTxn]txns.Finding {
 	if len(open) == 0 {
 		return nil
 	}
@@ -34,19 +34,31 @@ func (lt *liveTopic) hanging(ctx context.Context, topic string, open []*unmarked
 	defer cancel()
 	found, err := inspector.BlockedAndBehind(ctx, slices.Collect(maps.Keys(scope)))
 
+	hanging := make(map[*unmarkedTxn]txns.Finding)
 	undecided := err != nil
 	for _, f := range found {
 		undecided = undecided || f.Verdict == txns.Unknown
 		u := byKey[txns.Unmarked{TopicPartition: f.TopicPartition, ProducerID: f.ProducerID, ProducerEpoch: f.ProducerEpoch}]
 		if u != nil && !u.Hanging && f.Verdict == txns.Hanging {
 			u.Hanging = true
-			hanging = append(hanging, u)
+			u.StopsConsumer = true
+			hanging[u] = f
 		}
 	}
 	if undecided {
 		lt.app.Infof("cannot tell whether an open transaction is hanging; for the reason: %s", txns.Command("blocked", []string{topic}, lt.app.ConnectionFlags()...))
 	}
 	return hanging
+}
+
+// proofOf returns the outcomes of the transactions that hang as f. unmarked is settled and sorted.
+func proofOf(f txns.Finding, unmarked []*unmarkedTxn) (proof txns.Proof) {
+	for _, u := range unmarked {
+		if u.Partition == f.Partition && u.ProducerID == f.ProducerID && u.Last >= f.StartOffset {
+			proof = append(proof, txns.Part{ProducerEpoch: u.ProducerEpoch, Result: u.result})
+		}
+	}
+	return proof
 }
 
 // findOutcomes settles the transactions from the coordinators' history.
@@ -64,7 +76,7 @@ func (lt *liveTopic) findOutcomes(ctx context.Context, topic string, unmarked []
 	history := txns.NewHistory(wanted)
 	err := lt.readHistory(ctx, history, slices.Compact(producerIDs))
 	for _, u := range unmarked {
-		result := history.Result(u.key(topic), txns.NotMarked)
+		result := history.Result(u.key(topic), u.markedAt())
 		// The unread part may have the missing states.
 		if err != nil && (result.Doubt == txns.NoHistory || result.Doubt == txns.NotEnded) {
 			result.Doubt = txns.Doubt("cannot read " + cli.OneLine(err.Error()))

@@ -23,17 +23,27 @@ type unmarkedTxn struct {
 	ProducerEpoch   int16  `json:"producer_epoch"`
 	TransactionalID string `json:"transactional_id,omitempty"`
 	// Hanging means that it holds the LSO, which no entry moves.
-	Hanging bool   `json:"hanging"`
-	Outcome string `json:"outcome"`          // committed, aborted or unknown
-	Reason  string `json:"reason,omitempty"` // why it is unknown
-	Entry   string `json:"entry,omitempty"`  // unless it is unknown or hanging
+	Hanging bool `json:"hanging"`
+	// StopsConsumer means that the default consumer does not get past it by the broker's list.
+	StopsConsumer bool   `json:"stops_consumer"`
+	Outcome       string `json:"outcome"`          // committed, aborted or unknown
+	Reason        string `json:"reason,omitempty"` // why it is unknown
+	Entry         string `json:"entry,omitempty"`  // unless it is unknown or hanging
 	// NextMarker is the producer's, which other clients take for this transaction's.
 	NextMarker *nextMarker `json:"next_marker,omitempty"`
+	// Only if it is hanging:
+	NextAdvice  string `json:"next_advice,omitempty"` // to follow before the command
+	NextCommand string `json:"next_command,omitempty"`
+
+	repeated bool // the partition has another transaction with its producer ID and epoch
+	result   txns.Result
 }
 
 type nextMarker struct {
-	Offset int64  `json:"offset"`
-	Type   string `json:"type"` // commit or abort
+	Offset int64       `json:"offset"`
+	Type   txns.Marker `json:"type"`
+
+	timestamp int64
 }
 
 func (u *unmarkedTxn) key(topic string) txns.Unmarked {
@@ -44,21 +54,32 @@ func (u *unmarkedTxn) entry(topic string, committed bool) string {
 	return stated.Outcome{Topic: topic, Partition: u.Partition, First: u.First, Last: u.Last, ProducerID: u.ProducerID, Committed: committed}.String()
 }
 
+// markedAt returns the timestamp of the producer's next marker.
+func (u *unmarkedTxn) markedAt() int64 {
+	if u.NextMarker == nil {
+		return txns.NotMarked
+	}
+	return u.NextMarker.timestamp
+}
+
 // settle sets the outcome from the coordinator's history.
-func (u *unmarkedTxn) settle(topic string, e txns.Result) {
-	u.TransactionalID = e.TransactionalID
-	u.Reason = string(e.Doubt)
-	switch {
-	case e.Doubt != "":
-		u.Outcome = segment.Unknown.String()
-	case e.Committed:
-		u.Outcome = segment.Committed.String()
-	default:
-		u.Outcome = segment.Aborted.String()
+func (u *unmarkedTxn) settle(topic string, result txns.Result) {
+	if u.repeated && result.Doubt == "" { // the history may be of the other one
+		result = txns.Result{Doubt: txns.Ambiguous}
 	}
-	if e.Doubt == "" && !u.Hanging {
-		u.Entry = u.entry(topic, e.Committed)
+	u.result = result
+	u.TransactionalID = result.TransactionalID
+	u.Reason = string(result.Doubt)
+	u.Outcome = result.Outcome()
+	if result.Doubt == "" && !u.Hanging {
+		u.Entry = u.entry(topic, result.Committed)
 	}
+}
+
+// needsEntry reports whether the default consumer would stop without the entry, or follow a wrong marker.
+func (u *unmarkedTxn) needsEntry() bool {
+	contradicted := u.Entry != "" && u.NextMarker != nil && u.result.Committed != (u.NextMarker.Type == txns.Commit)
+	return u.StopsConsumer || contradicted
 }
 
 // markerless collects the transactions that have records but no marker, in one scan of a partition.
@@ -69,21 +90,46 @@ type markerless struct {
 	open    []*unmarkedTxn           // from the LSO on; most are running
 	// belowLSO counts the records of the transactions that the scan takes for open, and the broker for ended.
 	belowLSO int64
+
+	epochs   epochCensus
+	markedAt int64 // the timestamp of the latest marker
 }
 
 func newMarkerless(sampled origin) *markerless {
-	return &markerless{sampled: sampled, waiting: make(map[int64][]*unmarkedTxn)}
+	return &markerless{sampled: sampled, waiting: make(map[int64][]*unmarkedTxn), epochs: make(epochCensus)}
+}
+
+func (m *markerless) visitor() segment.Visitor {
+	return segment.Visitor{Transaction: m.add, Batch: func(b *segment.Batch, _ *segment.Transaction) error {
+		if b.IsControl() {
+			m.markedAt = b.MaxTimestamp()
+		}
+		return nil
+	}}
+}
+
+// finish follows the scan.
+func (m *markerless) finish() {
+	for _, u := range slices.Concat(m.ended, m.open) {
+		u.repeated = m.epochs.repeated(u.ProducerID, u.ProducerEpoch)
+	}
 }
 
 func (m *markerless) add(t *segment.Transaction) error {
 	if t.MarkerOffset >= 0 {
 		m.addMarker(t)
 	}
-	if t.Records == 0 || t.Outcome == segment.Committed || t.Outcome == segment.Aborted {
+	if t.Records == 0 {
+		return nil
+	}
+	m.epochs.add(t.ProducerID, t.ProducerEpoch)
+	if t.Outcome == segment.Committed || t.Outcome == segment.Aborted {
 		return nil
 	}
 	u := &unmarkedTxn{
 		Partition: m.sampled.partition, First: max(t.FirstOffset, m.sampled.start), Last: t.LastOffset, ProducerID: t.ProducerID, ProducerEpoch: t.ProducerEpoch,
+		// The consumer follows the list unless the log proves that the marker was never written.
+		StopsConsumer: t.MarkerProblem != nil && t.MarkerProblem.AllReplicas,
 	}
 	if t.Outcome == segment.Undecided && u.First >= m.sampled.lso {
 		m.open = append(m.open, u)
@@ -101,9 +147,9 @@ func (m *markerless) add(t *segment.Transaction) error {
 
 func (m *markerless) addMarker(t *segment.Transaction) {
 	for _, u := range m.waiting[t.ProducerID] {
-		u.NextMarker = &nextMarker{Offset: t.MarkerOffset, Type: "abort"}
+		u.NextMarker = &nextMarker{Offset: t.MarkerOffset, Type: txns.Abort, timestamp: m.markedAt}
 		if t.Outcome == segment.Committed {
-			u.NextMarker.Type = "commit"
+			u.NextMarker.Type = txns.Commit
 		}
 	}
 	delete(m.waiting, t.ProducerID)
@@ -116,7 +162,7 @@ func (r *countReport) setUnmarked(unmarked []*unmarkedTxn) {
 	})
 	var entries []string
 	for _, u := range unmarked {
-		if u.Entry != "" {
+		if u.Entry != "" && u.needsEntry() {
 			entries = append(entries, u.Entry)
 		}
 	}
@@ -163,12 +209,32 @@ func (r *countReport) describe(u *unmarkedTxn) []string {
 	if u.Reason != "" {
 		lines = append(lines, "  "+u.Reason, "  run rcc explain on a record of this transaction in another partition, or ask its application")
 	}
-	switch {
-	case u.Hanging:
-		lines = append(lines, "  it holds the last stable offset; see docs/kafka-faults.md#a-hanging-transaction")
-	case u.Entry == "":
-		form := strings.TrimSuffix(u.entry(r.Topic, true), "commit") + "OUTCOME" // which no consumer accepts
-		lines = append(lines, fmt.Sprintf("  then add %s to %s, with commit or abort for OUTCOME; a wrong one does harm", form, stated.Variable))
+	return append(lines, r.advise(u)...)
+}
+
+// advise says whether a consumer stops at a transaction, and what gets it past.
+func (r *countReport) advise(u *unmarkedTxn) []string {
+	if u.Hanging {
+		next := "  next:"
+		if u.NextAdvice != "" {
+			next += " " + u.NextAdvice + ":"
+		}
+		return []string{"  it holds the last stable offset, so every read_committed consumer stops here", next, "    " + u.NextCommand}
 	}
-	return lines
+
+	form := strings.TrimSuffix(u.entry(r.Topic, true), "commit") + "OUTCOME" // which no consumer accepts
+	const goesOn = "  the default consumer does not stop here, but follows the broker's list"
+	switch {
+	case u.StopsConsumer && u.Entry == "":
+		return []string{
+			fmt.Sprintf("  then add %s to %s, with commit or abort for OUTCOME; a wrong one does harm", form, stated.Variable),
+			"  the default consumer stops here until then",
+		}
+	case u.StopsConsumer:
+		return []string{"  the default consumer stops here, unless it can look up the outcome itself"}
+	case u.needsEntry():
+		return []string{goesOn + ", and needs the entry to get the true outcome"}
+	default:
+		return []string{goesOn, "  only one with RequireMarkers needs an entry: " + cmp.Or(u.Entry, form)}
+	}
 }

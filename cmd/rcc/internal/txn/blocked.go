@@ -40,7 +40,7 @@ you may describe none, or --min-age meets a transaction without a verdict.`,
 			}
 			return s.scan(cmd, args, func(ctx context.Context, scope []txns.TopicPartition) ([]finding, error) {
 				open, err := s.inspector.BlockedAndBehind(ctx, scope)
-				found := s.keepOld(nest(s.newFindings(open)), minAge)
+				found := s.keepOld(nest(s.newFindings(s.prove(ctx, open))), minAge)
 				s.loadGroups(ctx, found)
 				return found, err
 			}, func(f txns.Finding) bool {

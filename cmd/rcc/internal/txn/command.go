@@ -12,21 +12,22 @@ import (
 )
 
 const help = `Find the transactions that block read_committed consumers, and end them safely.
-Start with "rcc txn blocked". Only abort and terminate change the cluster, and
-only with --yes.
+Start with "rcc txn blocked". Only abort, commit and terminate change the
+cluster, and only with --yes.
 
 Verdicts:
   running   open and within its timeout
   late      past its timeout; the coordinator should abort it soon
   ending    committed or aborted, but the marker is not yet written
   prepared  part of a two-phase commit, which has no timeout
-  hanging   no coordinator tracks it, so it stays open until it is aborted
+  hanging   no coordinator tracks it, so it stays open until you end it
   unknown   the evidence is incomplete; the reason is printed
 
 -J prints one document with the schema readcommitted.txn.COMMAND/1. Unknown
 numbers are -1. The keys of blocked and hanging:
   findings    the transactions, each with verdict, transactional_id, topic,
-              partition, start_offset and next_command
+              partition, start_offset and next_command; a hanging one also has
+              outcomes, with one element for each epoch of its records
   omitted     the number of findings omitted as too recent
   incomplete  why topics or IDs may be hidden
 
@@ -34,6 +35,9 @@ Kafka silently omits the topics and IDs that you may not describe. The checks
 for them send read-only requests for made-up names with "rcc-probe-", which can
 appear in the authorizer's log. If you may not describe those IDs, you need
 DESCRIBE on __transaction_state.
+
+The outcome of a hanging transaction is looked up in __transaction_state. That
+needs READ on that topic, and downloads at most 128 MiB of it.
 
 Limits:
   - Deny rules that an authorizer keeps outside Kafka's ACLs cannot be seen.
@@ -53,7 +57,7 @@ func NewCommand(a *cli.App) *cobra.Command {
 	cmd.Example = "  rcc txn blocked -b kafka-1:9092\n  rcc txn describe checkout-7 -b kafka-1:9092"
 	s := &session{App: a}
 	cmd.AddCommand(s.blockedCommand(), s.hangingCommand(), s.listCommand(), s.describeCommand(), s.producersCommand(),
-		s.abortCommand(), s.terminateCommand())
+		s.abortCommand(), s.commitCommand(), s.terminateCommand())
 	for _, sub := range cmd.Commands() {
 		sub.ValidArgsFunction = cobra.NoFileCompletions
 	}

@@ -33,7 +33,7 @@ The exit code is 3 if one is listed, or else 4 if a verdict is unknown.`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return s.scan(cmd, t.appendTo(args), func(ctx context.Context, scope []txns.TopicPartition) ([]finding, error) {
 				found, err := s.inspector.Open(ctx, scope)
-				return s.newFindings(s.keepHanging(found, minutes)), err
+				return s.newFindings(s.prove(ctx, s.keepHanging(found, minutes))), err
 			}, isHanging)
 		},
 	}
@@ -54,6 +54,19 @@ func (s *session) keepHanging(found []txns.Finding, minutes uint32) []txns.Findi
 	if s.tooYoung > 0 {
 		s.Warnf("not listed: %s younger than %s; add --max-transaction-timeout 0",
 			cli.Plural(int64(s.tooYoung), "hanging transaction"), cli.Plural(int64(minutes), "minute"))
+	}
+	return found
+}
+
+// proveTimeout limits the lookups of a scan, which a quota could otherwise delay for many minutes.
+const proveTimeout = 30 * time.Second
+
+// prove adds the outcomes to the hanging transactions, so that their next step has the right marker.
+func (s *session) prove(ctx context.Context, found []txns.Finding) []txns.Finding {
+	ctx, cancel := context.WithTimeout(ctx, max(proveTimeout, s.Config.RequestTimeout))
+	defer cancel()
+	for i, f := range found {
+		found[i] = s.inspector.Prove(ctx, f)
 	}
 	return found
 }
@@ -170,6 +183,7 @@ type finding struct {
 	NextCommand      string       `json:"next_command"`
 	NextAdvice       string       `json:"next_advice"` // to follow before the command
 	EndedOn          []int32      `json:"ended_on_brokers,omitempty"`
+	Outcomes         []outcome    `json:"outcomes,omitempty"` // of a hanging transaction
 
 	// Set only by rcc txn blocked:
 	Behind           []finding `json:"behind,omitempty"`            // the partition's later open transactions
@@ -179,14 +193,25 @@ type finding struct {
 	source txns.Finding
 }
 
+// outcome is the output form of a txns.Part.
+type outcome struct {
+	ProducerEpoch int16      `json:"producer_epoch"`
+	Outcome       string     `json:"outcome"`          // committed, aborted or unknown
+	Reason        txns.Doubt `json:"reason,omitempty"` // why it is unknown
+}
+
 func (s *session) newFinding(f txns.Finding) finding {
+	var outcomes []outcome
+	for _, part := range f.Proof {
+		outcomes = append(outcomes, outcome{part.ProducerEpoch, part.Outcome(), part.Doubt})
+	}
 	next := f.Next(s.nextFlags(f)...)
 	return finding{
 		Topic: f.Topic, Partition: f.Partition, Leader: f.Leader, LastStableOffset: f.LastStableOffset, HighWatermark: f.HighWatermark,
 		TransactionalID: f.TransactionalID, ProducerID: f.ProducerID, ProducerEpoch: f.ProducerEpoch, StartOffset: f.StartOffset,
 		LastTimestamp: f.LastTimestamp, AgeMillis: millis(f.Age), TimeoutMillis: millis(f.Timeout),
 		Coordinator: f.Coordinator, CoordinatorEpoch: f.CoordinatorEpoch,
-		Verdict: f.Verdict, Reason: f.Reason, NextCommand: next.Command, NextAdvice: next.Advice, EndedOn: f.EndedOn(), source: f,
+		Verdict: f.Verdict, Reason: f.Reason, NextCommand: next.Command, NextAdvice: next.Advice, EndedOn: f.EndedOn(), Outcomes: outcomes, source: f,
 	}
 }
 
