@@ -80,21 +80,21 @@ func (f *lookupFixture) state(age time.Duration, state kmsg.TransactionState, ep
 	f.Produce(f.t, StateTopic, f.home, kafkatest.Batch{Timestamp: f.ago(age), Records: []kafkatest.Record{{Key: key.AppendTo(nil), Value: value.AppendTo(nil)}}})
 }
 
-// transaction writes the states of an epoch, apart from the one that has begun it.
-func (f *lookupFixture) transaction(age time.Duration, epoch int16, commits bool) {
+// transaction writes the states of an epoch an hour ago, apart from the one that has begun it.
+func (f *lookupFixture) transaction(epoch int16, commits bool) {
 	prepare, complete := kmsg.TransactionStatePrepareAbort, kmsg.TransactionStateCompleteAbort
 	if commits {
 		prepare, complete = kmsg.TransactionStatePrepareCommit, kmsg.TransactionStateCompleteCommit
 	}
-	f.state(age, kmsg.TransactionStateOngoing, epoch)
-	f.state(age, prepare, epoch+1)
-	f.state(age, complete, epoch+1)
+	f.state(time.Hour, kmsg.TransactionStateOngoing, epoch)
+	f.state(time.Hour, prepare, epoch+1)
+	f.state(time.Hour, complete, epoch+1)
 }
 
 // commit writes the whole history of epoch 0, an hour ago.
 func (f *lookupFixture) commit() {
 	f.state(time.Hour, kmsg.TransactionStateEmpty, 0)
-	f.transaction(time.Hour, 0, true)
+	f.transaction(0, true)
 }
 
 // fill writes another producer's states.
@@ -147,7 +147,7 @@ func TestLookupReadsTheLikeliestPartFirst(t *testing.T) {
 			withLookup(t, func(t *testing.T, f *lookupFixture) {
 				f.fill(f.home, 24*time.Hour, 2*testLimit)
 				f.state(tt.begun, kmsg.TransactionStateEmpty, 0)
-				f.transaction(time.Hour, 0, true)
+				f.transaction(0, true)
 				for partition := range int32(statePartitions) {
 					f.fill(partition, time.Hour, testLimit/4)
 				}

@@ -67,7 +67,7 @@ func TestProveLooksUpEachEpochOfTheRecords(t *testing.T) {
 	withLookup(t, func(t *testing.T, f *lookupFixture) {
 		f.commit()
 		for epoch, commits := range []bool{false, false, true} {
-			f.transaction(time.Hour, int16(epoch+1), commits)
+			f.transaction(int16(epoch+1), commits)
 		}
 		proof := f.prove(3, f.data(0, 0, time.Hour), bt.Data(1, 1).Txn(f.producerID+1).Epoch(2), f.data(2, 1, time.Hour), f.data(3, 3, time.Hour))
 		require.Equal(t, "epoch 0 committed, epoch 1 aborted, epoch 3 committed", proof.String())
@@ -78,8 +78,8 @@ func TestProveReadsALongPartitionOnlyForASecondEpoch(t *testing.T) {
 	for lastEpoch, want := range []string{"epoch 0 committed", "epoch 0 committed, epoch 1 committed", "epoch 0 committed, epoch 2 committed, other epochs unknown"} {
 		withLookup(t, func(t *testing.T, f *lookupFixture) {
 			f.commit()
-			f.transaction(time.Hour, 1, true)
-			f.transaction(time.Hour, 2, true)
+			f.transaction(1, true)
+			f.transaction(2, true)
 			log := bt.Log{f.data(0, 0, time.Hour)}
 			for offset := range int64(2 * testLimit / fillerBytes) {
 				log = append(log, bt.Data(offset+1, offset+1).Size(fillerBytes))
