@@ -18,7 +18,7 @@ const (
 	VerdictLate     Verdict = "late"     // past its timeout; the coordinator should abort it soon
 	VerdictEnding   Verdict = "ending"   // committed or aborted, but the marker is not yet written
 	VerdictPrepared Verdict = "prepared" // part of a two-phase commit (KIP-939), which has no timeout
-	VerdictHanging  Verdict = "hanging"  // no coordinator tracks it, so it stays open until an operator aborts it
+	VerdictHanging  Verdict = "hanging"  // no coordinator tracks it, so it stays open until an operator ends it
 	VerdictUnknown  Verdict = "unknown"  // the evidence is incomplete
 )
 
