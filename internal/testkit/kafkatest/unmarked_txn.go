@@ -137,7 +137,10 @@ func (c *Cluster) CompactHistory(t testing.TB, txns ...*UnmarkedTxn) {
 			c.Fence(t, u.TransactionalID) // only a write rolls a segment
 			states := 0
 			for partition := range topics[topic].Partitions {
-				states += bytes.Count(c.FetchPartition(t, FetchSpec{Topic: topic, Partition: partition}).RecordBatches, []byte(u.Topic))
+				// Another producer's states can name the topic too, in a partition that does not roll.
+				if log := c.FetchPartition(t, FetchSpec{Topic: topic, Partition: partition}).RecordBatches; bytes.Contains(log, []byte(u.TransactionalID)) {
+					states += bytes.Count(log, []byte(u.Topic))
+				}
 			}
 			return fmt.Sprint(states, " states name the topic"), states == 0
 		})
