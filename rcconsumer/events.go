@@ -77,6 +77,9 @@ func (c *Consumer) reportEvents(k partition.Key, ev *partition.Events) {
 		for _, entry := range ev.Scan.Overruled {
 			c.report.entryOnce(stated.OverruledMessage, entry)
 		}
+		for _, entry := range ev.Scan.Disproved {
+			c.report.entryOnce(stated.DisprovedMessage, entry)
+		}
 		if u := ev.Scan.Unconfirmed; u != nil {
 			c.report.missingMarker(Anomaly{
 				Kind: AnomalyKindUnmarked, Topic: k.Topic, Partition: k.Partition, Offset: u.BaseOffset, ProducerID: u.ProducerID, Detail: u.Reason,

@@ -237,14 +237,27 @@ func TestStatedCommitWaitsForADistantAbortMarker(t *testing.T) {
 	rctest.WithSerialEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 		var aborted batchtest.Log
 		for offset := range int64(batches) {
-			aborted = append(aborted, recordOf(offset, 1).Each(func(r batchtest.Record) batchtest.Record {
-				r.Value = make([]byte, 100_000)
-				return r
-			}))
+			aborted = append(aborted, recordOf(offset, 1).Size(100_000))
 		}
 		stub := env.Stub(0, append(aborted, batchtest.Abort(batches, 1), batchtest.Data(batches+1, batches+1))...)
 		env.Update(func() { stub.Aborted = batchtest.Aborted(1, 0) })
 		require.Equal(t, []int64{batches + 1}, rctest.ReadOffsets(t, env.Consumer(rctest.StartAt(0), kgo.WithLogger(new(rctest.WarningLog))), 1))
+	})
+}
+
+func TestMarkerBeyondTheWaitDisprovesAStatedOutcome(t *testing.T) {
+	const batches = 40
+	t.Setenv(stated.Variable, "t/0@0-0:1=abort")
+	rctest.WithSerialEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
+		entries := batchtest.Log{recordOf(0, 1)}
+		for offset := range int64(batches) {
+			entries = append(entries, batchtest.Data(offset+1, offset+1).Size(1_000_000))
+		}
+		env.Stub(0, append(entries, batchtest.Commit(batches+1, 1), batchtest.Data(batches+2, batches+2))...)
+		var warnings rctest.WarningLog
+		rctest.Read(t, env.Consumer(rctest.StartAt(0), kgo.WithLogger(&warnings)), batches+1)
+		env.Sleep(time.Second)
+		require.Equal(t, []string{stated.UsedMessage, stated.DisprovedMessage}, warnings.Lines())
 	})
 }
 

@@ -196,7 +196,7 @@ func TestConsumeFollowsAStatedOutcome(t *testing.T) {
 
 func TestLastFollowsAMarkerThatContradictsAnEntry(t *testing.T) {
 	for entry, marker := range map[string]batchtest.Batch{"orders/0@2-3:7=abort": batchtest.Commit(4, 7), "orders/0@2-3:7=commit": batchtest.Abort(4, 7)} {
-		for _, flags := range []string{"", "--require-markers", "--trust-aborted-list"} {
+		for _, flags := range []string{"", "--require-markers"} {
 			t.Run(entry+" "+flags, func(t *testing.T) {
 				t.Setenv(stated.Variable, entry)
 				args, _ := forgeOrders(t, batchtest.Log{batchtest.Data(0, 1), batchtest.Data(2, 3).Txn(7), marker}, "-e stable --last 2 "+flags)
@@ -211,6 +211,17 @@ func TestLastFollowsAMarkerThatContradictsAnEntry(t *testing.T) {
 			})
 		}
 	}
+}
+
+// Each response has one batch, so this reader does not reach the marker in time.
+func TestLastSaysThatAnEntryWasWrong(t *testing.T) {
+	const entry = "orders/0@2-3:7=abort"
+	t.Setenv(stated.Variable, entry)
+	args, _ := forgeOrders(t, batchtest.Log{batchtest.Data(0, 1), batchtest.Data(2, 3).Txn(7), batchtest.Commit(4, 7)}, "-e stable --last 2 --trust-aborted-list")
+	rcc := startCommand(t, args...)
+	rcc.exitCode(t)
+	require.Equal(t, "0 1 ", rcc.out.String())
+	require.Contains(t, rcc.errs.String(), "rcc: "+stated.DisprovedMessage+": "+entry+"\n")
 }
 
 func TestReadUncommittedIgnoresAStatedOutcome(t *testing.T) {

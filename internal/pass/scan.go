@@ -43,7 +43,8 @@ type Options struct {
 	Audit   *abortset.Audit // if not nil, checks markers against earlier responses
 	Aborted bool            // collect the aborted batches in Result.Aborted
 
-	Stated []stated.Outcome // those of the partition; not with Hold
+	Stated      []stated.Outcome // those of the partition; not with Hold
+	StatedAudit *StatedAudit     // if not nil, checks them against later markers
 
 	Hold      Hold      // ignored with ReadUncommitted
 	Undecided Undecided // that of the previous Result
@@ -129,7 +130,8 @@ type Result struct {
 	Aborted   []batchdecode.Batch // aborted batches, if Options.Aborted is set
 	Anomalies []abortset.Anomaly  // valid until the next Scan
 	Stated    []stated.Outcome    // those of Options.Stated that have decided a batch
-	Overruled []stated.Outcome    // those that a marker contradicts
+	Overruled []stated.Outcome    // those in whose place a marker has decided otherwise
+	Disproved []stated.Outcome    // those that have decided a batch, and that its marker contradicts
 
 	Extent          Extent
 	CompressedBytes int // size of the kept v2 batches that are compressed
@@ -316,7 +318,7 @@ func (s *scratch) scan(o Options, records []byte, list []kmsg.FetchResponseTopic
 	}
 
 	all := scannedBatches{records: records, start: s.sizeOf(0, first), batches: s.batches[first:end], headers: s.headers[first:end], verdicts: verdicts[first:end]}
-	all.applyStated(o.Stated, &res)
+	all.applyStated(&o, &res)
 	res.Kept = make([]Kept, all.count(&o, &res))
 	all.index(&o, &res, 0)
 	res.Anomalies = s.audit(&o, first, &all, anomalies)

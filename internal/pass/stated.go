@@ -46,15 +46,6 @@ func (sb *scannedBatches) useStated(entries []stated.Outcome, i int, res *Result
 	return true
 }
 
-// reportOverruled takes batches that are decided.
-func (sb *scannedBatches) reportOverruled(entries []stated.Outcome, res *Result) {
-	for i := 0; len(entries) > 0 && i < len(sb.headers); i++ {
-		if entry := statedFor(entries, &sb.headers[i]); entry != nil && sb.needsMarker(i) && verdictOf(entry) != sb.verdicts[i] {
-			res.Overruled = appendNew(res.Overruled, entry)
-		}
-	}
-}
-
 // markStated is for a scan without a wait, in which only the markers of the response are within reach. It takes the
 // batches that an entry decides out of their transactions, so that the producer's next marker causes no anomaly.
 func (s *scratch) markStated(o *Options) {
@@ -87,11 +78,70 @@ func (s *scratch) markStated(o *Options) {
 }
 
 // applyStated follows markStated and the verdicts of the list.
-func (sb *scannedBatches) applyStated(entries []stated.Outcome, res *Result) {
-	for i := 0; len(entries) > 0 && i < len(sb.batches); i++ {
+func (sb *scannedBatches) applyStated(o *Options, res *Result) {
+	if len(o.Stated) == 0 || o.ReadUncommitted {
+		return
+	}
+	for i := range sb.batches {
 		if sb.batches[i].stated {
-			sb.useStated(entries, i, res)
+			sb.useStated(o.Stated, i, res)
 		}
 	}
-	sb.reportOverruled(entries, res)
+	sb.checkStated(o, res)
+}
+
+// checkStated compares the entries with the markers, for batches that are decided.
+func (sb *scannedBatches) checkStated(o *Options, res *Result) {
+	for i := 0; len(o.Stated) > 0 && i < len(sb.headers); i++ {
+		h := &sb.headers[i]
+		entry := statedFor(o.Stated, h)
+		if entry != nil && sb.needsMarker(i) && verdictOf(entry) != sb.verdicts[i] {
+			res.Overruled = appendNew(res.Overruled, entry)
+		}
+		if !sb.batches[i].stated {
+			entry = nil
+		}
+		if wrong := o.StatedAudit.observe(h, entry); wrong != nil {
+			res.Disproved = appendNew(res.Disproved, wrong)
+		}
+	}
+}
+
+// StatedAudit follows the transactions that an entry has decided, because their markers may only have been out of
+// reach. The zero value has none.
+type StatedAudit struct {
+	next int64 // the offset after the latest batch
+	open map[int64]statedTxn
+}
+
+type statedTxn struct {
+	entry stated.Outcome
+	epoch int16
+}
+
+// observe takes the next batch, and the entry that has decided it or nil. It returns an entry that the batch disproves.
+func (a *StatedAudit) observe(h *abortset.Batch, used *stated.Outcome) (wrong *stated.Outcome) {
+	if a == nil {
+		return nil
+	}
+	if h.BaseOffset != a.next { // a gap or a seek may hide a marker
+		a.open = nil
+	}
+	a.next = h.LastOffset + 1
+
+	t, open := a.open[h.ProducerID]
+	switch rise := int(h.ProducerEpoch) - int(t.epoch); {
+	case used != nil:
+		if a.open == nil {
+			a.open = make(map[int64]statedTxn)
+		}
+		a.open[h.ProducerID] = statedTxn{*used, h.ProducerEpoch}
+	case !open, h.Kind == abortset.Transactional && rise == 0:
+	default:
+		delete(a.open, h.ProducerID)
+		if isMarker := h.Kind == abortset.Commit || h.Kind == abortset.Abort; isMarker && rise <= 1 && t.entry.Committed != (h.Kind == abortset.Commit) {
+			return &t.entry
+		}
+	}
+	return nil
 }

@@ -53,7 +53,7 @@ func (w *MarkerWait) decide(o *Options, fresh *scannedBatches, r *listedResponse
 		var decided scannedBatches
 		decided, *sb = sb.split(w.judge(sb, sb == fresh, res))
 		decided.appendTo(o, res)
-		decided.reportOverruled(o.Stated, res)
+		decided.checkStated(o, res)
 		if w.limit != nil && w.limit.listsUsed && o.Audit != nil {
 			decided.auditInto(o.Audit, res)
 		}

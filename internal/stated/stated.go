@@ -19,7 +19,9 @@ const (
 	// UsedMessage is the log message of a consumer that has applied an entry. Its first value is the entry.
 	UsedMessage = "an entry of " + Variable + " has decided a transaction"
 	// OverruledMessage is like UsedMessage, for an entry that a marker contradicts.
-	OverruledMessage = "a marker contradicts an entry of " + Variable + ", and has decided instead; remove the entry"
+	OverruledMessage = "a marker contradicts an entry of " + Variable + ", and has decided instead"
+	// DisprovedMessage is like UsedMessage, for an entry that has decided in place of a distant marker.
+	DisprovedMessage = "a distant marker contradicts an entry of " + Variable + ", which has returned aborted records or dropped committed ones"
 	// FoundMessage is like UsedMessage, for an outcome from the coordinator's history.
 	FoundMessage = "a transaction has no marker, so its coordinator's history has decided it; other clients may be wrong, " +
 		"and a replay after that history is compacted needs this entry in " + Variable

@@ -70,6 +70,7 @@ const (
 	TooYoung    Doubt = "the history of that producer ID and epoch is younger than the producer's next marker, as if the partition was restored from another cluster"
 	Ambiguous   Doubt = "the partition has two transactions with that producer ID and epoch"
 	TooLong     Doubt = "the part of the history that a lookup may download has no proof"
+	TooFar      Doubt = "the producer's next marker is too far away to show that the history is of this cluster"
 )
 
 // NotMarked is the time of a next marker that has not been written.

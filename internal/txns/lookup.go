@@ -15,7 +15,8 @@ import (
 	"example.com/readcommitted/internal/broker"
 )
 
-// DefaultLookupBytes limits the download for one transaction. Every consumer of its topics reads the same history.
+// DefaultLookupBytes limits the download of the history for one transaction, which every consumer of its topics reads.
+// The read of each partition up to the producer's next marker has the same limit.
 const DefaultLookupBytes = 128 << 20
 
 // lookup is what a process has found out about one transaction, for all its consumers and partitions.
@@ -88,8 +89,9 @@ func (in *Inspector) Outcome(ctx context.Context, u Unmarked, offset int64) (Res
 		if t, known := l.traces[key]; known {
 			return t, nil
 		}
-		// A partition whose next marker is far away must leave the history to the transaction's other partitions.
-		t, err := in.newLogReader(cluster, u.Topic, &l.left).trace(ctx, u, offset, l.left/2)
+		// With a shared limit, a transaction of many busy partitions would have a proof for only the first few.
+		left := cmp.Or(in.LookupBytes, DefaultLookupBytes)
+		t, err := in.newLogReader(cluster, u.Topic, &left).trace(ctx, u, offset)
 		if err != nil {
 			return trace{}, fmt.Errorf("%s: %w", u.Name(), err)
 		}
@@ -141,8 +143,8 @@ var (
 	errNoRecords = errors.New("the broker has returned no records before the end of the log")
 )
 
-// trace reads from a transaction's batch to its producer's next marker, and leaves reserve bytes.
-func (r *logReader) trace(ctx context.Context, u Unmarked, offset, reserve int64) (trace, error) {
+// trace reads from a transaction's batch to its producer's next marker.
+func (r *logReader) trace(ctx context.Context, u Unmarked, offset int64) (trace, error) {
 	t := trace{writtenAt: -1, markedAt: NotMarked}
 	found, wentOn := false, false
 	c := &logCursor{partition: u.Partition, next: offset, visit: func(b batchdecode.Batch) (bool, error) {
@@ -165,10 +167,10 @@ func (r *logReader) trace(ctx context.Context, u Unmarked, offset, reserve int64
 		return true, nil
 	}}
 
-	err := r.read(ctx, []*logCursor{c}, func() int64 { return reserve })
+	err := r.read(ctx, []*logCursor{c}, func() int64 { return 0 })
 	switch {
 	case errors.Is(err, errOverLimit):
-		return trace{doubt: TooLong}, nil
+		return trace{doubt: TooFar}, nil
 	case err != nil || c.err != nil:
 		return trace{}, cmp.Or(err, c.err)
 	case t.markedAt == NotMarked && t.doubt == "" && c.next < c.end:

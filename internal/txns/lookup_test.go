@@ -346,7 +346,21 @@ func TestDistantMarkerLeavesTheHistoryToOtherPartitions(t *testing.T) {
 		}
 		f.ForgeLog(t, "orders", nil, log...)
 		f.unmarked("payments", time.Hour, time.Hour)
-		f.requireOutcome("orders", Result{Doubt: TooLong})
+		f.requireOutcome("orders", Result{Doubt: TooFar})
 		f.requireOutcome("payments", provenCommit)
+	})
+}
+
+func TestEachPartitionHasItsOwnLimit(t *testing.T) {
+	withLookup(t, func(t *testing.T, f *lookupFixture) {
+		f.commit()
+		log := bt.Log{f.data(0, 0, time.Hour)}
+		for offset := range int64(testLimit * 3 / 4 / fillerBytes) {
+			log = append(log, f.data(offset+1, 1, time.Hour).Size(fillerBytes))
+		}
+		for _, topic := range []string{"orders", "payments"} {
+			f.ForgeLog(t, topic, nil, log...)
+			f.requireOutcome(topic, provenCommit)
+		}
 	})
 }

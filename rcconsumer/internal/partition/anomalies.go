@@ -21,9 +21,10 @@ func (p *State) reportScanLocked(res *pass.Result, scanner *pass.Scanner, broker
 		anomalies = append(anomalies, p.undecidableAnomalyLocked(u, broker))
 	}
 	res.Stated = p.searches.onlyStated(res.Stated)
-	if len(res.Aborted)+len(anomalies)+len(res.Stated)+len(res.Overruled) > 0 || res.Wait.Unconfirmed != nil {
+	if len(res.Aborted)+len(anomalies)+len(res.Stated)+len(res.Overruled)+len(res.Disproved) > 0 || res.Wait.Unconfirmed != nil {
 		p.events.Scan = &ScanReport{
-			Anomalies: anomalies, Aborted: batchInfos(res.Aborted), Unconfirmed: res.Wait.Unconfirmed, Stated: res.Stated, Overruled: res.Overruled,
+			Anomalies: anomalies, Aborted: batchInfos(res.Aborted), Unconfirmed: res.Wait.Unconfirmed,
+			Stated: res.Stated, Overruled: res.Overruled, Disproved: res.Disproved,
 		}
 	}
 	p.stats.Anomalies += int64(len(anomalies))

@@ -186,7 +186,8 @@ type ScanReport struct {
 	// Unconfirmed is a batch that the lists have decided because its marker is missing, or nil.
 	Unconfirmed *pass.Undecidable
 	Stated      []stated.Outcome // those that have decided a batch
-	Overruled   []stated.Outcome // those that a marker contradicts
+	Overruled   []stated.Outcome // those in whose place a marker has decided otherwise
+	Disproved   []stated.Outcome // those that have decided a batch, and that its marker contradicts
 }
 
 // Anomaly has the fields of the consumer's Anomaly.

@@ -344,6 +344,7 @@ func (p *State) passOptionsLocked() pass.Options {
 		Audit:           p.cursor.Audit(),
 		Aborted:         p.env.ReportAborted,
 		Stated:          p.entriesLocked(),
+		StatedAudit:     &p.statedAudit,
 		Wait:            p.cursor.Wait(),
 	}
 }

@@ -6,6 +6,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"example.com/readcommitted/internal/pass"
 	"example.com/readcommitted/rcconsumer/internal/cursor"
 	"example.com/readcommitted/rcconsumer/internal/fetchbuf"
 	"example.com/readcommitted/rcconsumer/internal/kgoopt"
@@ -123,10 +124,11 @@ type State struct {
 	logVersion uint64
 	// heldSince is when an open transaction began to block the current LSO. It is zero if the
 	// LSO has reached the high watermark.
-	heldSince time.Time
-	wait      waitState
-	hold      holdState
-	searches  searches
+	heldSince   time.Time
+	wait        waitState
+	hold        holdState
+	searches    searches
+	statedAudit pass.StatedAudit
 	// startedAt is when the partition was added, or initialized by its group.
 	startedAt time.Time
 	// lastTimestamp belongs to the last record returned since the last seek, or else to a response

@@ -18,7 +18,7 @@ func StatedOutcomes() ([]stated.Outcome, error) {
 	return outcomes, nil
 }
 
-// ReportStatedOutcomes returns a consumer's option that prints each used, overruled or found entry, also with -q. It replaces the logger of
+// ReportStatedOutcomes returns a consumer's option that prints each message about an entry, also with -q. It replaces the logger of
 // [App.ClientOptions].
 func (a *App) ReportStatedOutcomes() kgo.Opt { return kgo.WithLogger(outcomeLogger{a, a.logger()}) }
 
@@ -31,7 +31,7 @@ func (l outcomeLogger) Level() kgo.LogLevel { return max(kgo.LogLevelWarn, l.nex
 
 func (l outcomeLogger) Log(level kgo.LogLevel, message string, keyvals ...any) {
 	switch {
-	case slices.Contains([]string{stated.UsedMessage, stated.OverruledMessage, stated.FoundMessage}, message) && len(keyvals) >= 2:
+	case slices.Contains([]string{stated.UsedMessage, stated.OverruledMessage, stated.DisprovedMessage, stated.FoundMessage}, message) && len(keyvals) >= 2:
 		l.app.Warnf("%s: %v", message, keyvals[1])
 	case level <= l.next.Level():
 		l.next.Log(level, message, keyvals...)

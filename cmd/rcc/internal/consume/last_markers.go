@@ -176,6 +176,9 @@ func (o *txnOutcomes) prepend(run offsetRun) (returned bool) {
 	if run.entry != nil && (later.unmarked || !o.markerDecides(run)) {
 		return run.entry.Committed
 	}
+	if run.entry != nil && !run.entry.Committed && o.limit.bytes == 0 { // the marker may be in the consumer's next response
+		return false
+	}
 	if later.unmarked && later.gaps == o.gaps && o.find != nil {
 		if committed, found := o.find(run); found {
 			return committed
