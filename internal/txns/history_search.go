@@ -86,7 +86,8 @@ func (in *Inspector) statePartitions(ctx context.Context, brokers []int32, produ
 	ids, _ := eachBroker(brokers, func(node int32) ([]string, error) { // one broker's failure leaves the others' results
 		return in.listIDs(ctx, node, []int64{producerID})
 	})
-	if ids = slices.Compact(ids); len(ids) == 1 {
+	ids = slices.Compact(ids)
+	if len(ids) == 1 {
 		return []int32{StatePartition(ids[0], partitions)}
 	}
 	for partition := range int32(partitions) {

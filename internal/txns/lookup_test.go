@@ -84,7 +84,8 @@ func (f *lookupFixture) state(age time.Duration, state kmsg.TransactionState, ep
 func (f *lookupFixture) transaction(epoch int16, commits bool) {
 	prepare, complete := kmsg.TransactionStatePrepareAbort, kmsg.TransactionStateCompleteAbort
 	if commits {
-		prepare, complete = kmsg.TransactionStatePrepareCommit, kmsg.TransactionStateCompleteCommit
+		prepare = kmsg.TransactionStatePrepareCommit
+		complete = kmsg.TransactionStateCompleteCommit
 	}
 	f.state(time.Hour, kmsg.TransactionStateOngoing, epoch)
 	f.state(time.Hour, prepare, epoch+1)

@@ -98,7 +98,8 @@ func (s *session) end(ctx context.Context, tp txns.TopicPartition, start int64, 
 	if err != nil {
 		return err
 	}
-	if f = s.inspector.Prove(ctx, f); ctx.Err() != nil {
+	f = s.inspector.Prove(ctx, f)
+	if ctx.Err() != nil {
 		return ctx.Err()
 	}
 	r := &markerReport{Schema: schema(string(req.marker)), DryRun: !req.yes, Transaction: s.newFinding(f), LastStableOffset: f.LastStableOffset}
