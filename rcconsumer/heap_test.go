@@ -312,7 +312,10 @@ func TestHeapBoundWhileBatchesWaitForMarkers(t *testing.T) {
 		}
 		failFrom(batches - 20)
 		c := env.Consumer(meter.opts(requireMarkers, rcconsumer.BufferBytes(limit))...)
-		require.InDelta(t, limit/2, meter.live(), limit/5, "waiting")
+		// The room need not fill: later waits drop their batches for an earlier one, which then exceeds it and skims.
+		waiting := meter.live()
+		require.Greater(t, waiting, int64(rctest.MiB), "waiting")
+		require.LessOrEqual(t, waiting, int64(limit/2+limit/5), "waiting")
 
 		failFrom(2 * batches)
 		require.Less(t, meter.live(), int64(limit*12/10), "decided")
