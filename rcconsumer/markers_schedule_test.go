@@ -1,6 +1,7 @@
 package rcconsumer_test
 
 import (
+	"fmt"
 	"testing"
 	"time"
 
@@ -81,6 +82,39 @@ func TestDistantMarkerWaitsForNoOtherBacklog(t *testing.T) {
 					limit = time.Duration(test.waiting+backlogs) * 550 * time.Millisecond
 				}
 				require.Less(t, live.longestWait(), limit)
+			})
+		})
+	}
+}
+
+// The program handles 10 MB a second. The batches of a wait are freed together, so waits that filled the buffer would
+// leave all other partitions without records until it had handled them.
+func TestSlowProgramGetsEachBacklogBesideReleasedWaits(t *testing.T) {
+	kafkatest.SkipIfShort(t, "moves up to 400 MB")
+	const backlogs = 3
+	backlog := plainLog(42, false)
+	for _, test := range []struct {
+		waiting, megabytes int
+		longestPause       time.Duration // a poll takes longer with more partitions
+	}{{4, 42, 3 * time.Second}, {8, 22, 4 * time.Second}, {16, 12, 8 * time.Second}} {
+		t.Run(fmt.Sprintf("%d waits of %d MB", test.waiting, test.megabytes-2), func(t *testing.T) {
+			rctest.WithEnv(t, 1, int32(test.waiting+backlogs), func(t *testing.T, env *rctest.Env) {
+				r := newReplicaRead(t, env, testnet.Shape{RoundTrip: time.Millisecond})
+				r.add(test.waiting, plainLog(test.megabytes, true), 0)
+				r.add(backlogs, backlog, 0)
+				c := r.consumer(requireMarkers)
+				servedAt := make(map[int32]time.Duration)
+				for !r.done() {
+					records := r.poll(c, time.Second, 0)
+					env.Sleep(time.Duration(len(records)) * 2 * time.Millisecond)
+					for _, record := range records {
+						servedAt[record.Partition] = env.Elapsed()
+					}
+					for p, log := range r.logs {
+						ended := len(log.Committed(r.stored[p])) == 0
+						require.True(t, ended || env.Elapsed()-servedAt[p] < test.longestPause, "partition %d starves", p)
+					}
+				}
 			})
 		})
 	}

@@ -34,10 +34,23 @@ func NewWaitPool(limit int64) *WaitPool {
 // Released returns the bytes that have waited, and that no poll has taken yet.
 func (p *WaitPool) Released() int64 { return p.released.Load() }
 
-// addReleased does nothing for nil.
-func (p *WaitPool) addReleased(n int64) {
-	if p != nil {
-		p.released.Add(n)
+// chargeWaited adds batches that have waited to the lease.
+func (l *Lease) chargeWaited(n int64) {
+	if n == 0 {
+		return
+	}
+	l.budget.mu.Lock()
+	defer l.budget.mu.Unlock()
+	l.bytes += n
+	l.waited += n
+	l.budget.held += n
+	l.budget.addReleasedLocked(n)
+}
+
+func (b *Budget) addReleasedLocked(n int64) {
+	b.released += n
+	if b.waits != nil {
+		b.waits.released.Add(n)
 	}
 }
 
@@ -57,16 +70,21 @@ func (b *Budget) Limit() int64 {
 func (b *Budget) UndecidedRoom(begins bool) int64 {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	room := min(b.ownRoomLocked(0), b.poolRoom(0))
+	room := min(b.ownRoomLocked(0, 0), b.poolRoom(0))
 	if !begins && b.undecided.Load() > 0 {
 		room -= OwnUndecidedBytes
 	}
 	return min(math.MaxInt32/4, max(0, room))
 }
 
-// ownRoomLocked returns the room within BufferBytes, once polls have freed some bytes. It may be negative.
-func (b *Budget) ownRoomLocked(freed int64) int64 {
-	return b.undecidedExtra() + max(0, min(b.limit/2, b.limit-max(0, b.held-freed)-b.reserved)) - b.undecided.Load()
+// ownRoomLocked returns the room within BufferBytes, once polls have freed some bytes, of which released have
+// waited. It may be negative.
+func (b *Budget) ownRoomLocked(freed, released int64) int64 {
+	// The batches of a wait are freed together. If one wait after the other could take the half, a slow application
+	// would get no records of other backlogs until it had handled all of them.
+	half := b.limit/2 - max(0, b.released-released)
+	free := b.limit - max(0, b.held-freed) - b.reserved
+	return b.undecidedExtra() + max(0, min(half, free)) - b.undecided.Load()
 }
 
 // poolRoom is like ownRoomLocked, for the pool.
@@ -84,15 +102,19 @@ func (b *Budget) WaitRoom(queued, released int64) (room waitroom.Room, pooled in
 	defer b.mu.Unlock()
 	capacity := b.WaitCapacity()
 	room = waitroom.Room{
-		Now:      min(b.ownRoomLocked(0), b.poolRoom(0)) - OwnUndecidedBytes,
-		Polled:   min(b.ownRoomLocked(queued), b.poolRoom(released)) - OwnUndecidedBytes,
+		Now:      min(b.ownRoomLocked(0, 0), b.poolRoom(0)) - OwnUndecidedBytes,
+		Polled:   min(b.ownRoomLocked(queued, released), b.poolRoom(released)) - OwnUndecidedBytes,
 		Empty:    min(capacity-b.undecided.Load(), b.poolRoom(released)) - OwnUndecidedBytes,
 		Capacity: capacity,
 		Typical:  b.TypicalNeed(),
 	}
-	if b.LimitsFetches() && released > 0 {
+	switch {
+	case b.LimitsFetches() && released > 0:
 		// The response with a marker keeps its slot until polls have taken all that has waited. More of those would leave
 		// none for the live partitions.
+		room.Now = min(0, room.Now)
+	case released >= b.limit/2:
+		// Short waits fit the extra room one by one, and would fill the other half too.
 		room.Now = min(0, room.Now)
 	}
 	return room, b.poolRoom(released) - OwnUndecidedBytes
