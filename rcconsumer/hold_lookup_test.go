@@ -93,6 +93,28 @@ func TestHistoryDecidesUnwrittenMarkers(t *testing.T) {
 	}
 }
 
+// The list names the first transaction from its start, because the broker takes both for one that has aborted.
+func TestHistoryDecidesACommitLongBeforeTheNextAbort(t *testing.T) {
+	for _, megabytes := range []int64{2, 30} {
+		t.Run(fmt.Sprint(megabytes), func(t *testing.T) {
+			rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
+				writeHistory(t, env, 1, true, false)
+				log := batchtest.Log{recordOf(0, 1)}
+				for i := range megabytes {
+					log = append(log, batchtest.Data(1+i, 1+i).Size(1<<20))
+				}
+				stub := env.Stub(0, append(log, recordOf(megabytes+1, 1).Epoch(1), batchtest.Abort(megabytes+2, 1).Epoch(2))...)
+				env.Update(func() { stub.Aborted = batchtest.Aborted(1, 0) })
+
+				c := env.Consumer(rctest.StartAt(0), kgo.WithLogger(new(rctest.WarningLog)))
+				want := rctest.OffsetRange(0, megabytes)
+				require.Equal(t, want, rctest.ReadOffsets(t, c, len(want)))
+				rctest.RequireEmptyPoll(t, c, time.Minute)
+			}, withHistory)
+		})
+	}
+}
+
 func TestHoldWaitsForTheLookupAndHoldsUpNoOther(t *testing.T) {
 	rctest.WithEnv(t, 1, 2, func(t *testing.T, env *rctest.Env) {
 		writeHistory(t, env, 1, false)

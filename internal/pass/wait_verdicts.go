@@ -138,8 +138,9 @@ func (w *MarkerWait) limitReached(h *abortset.Batch, t *txnWait) bool {
 	case w.in.Proof.Pending(h.LastOffset, w.ledger.seen):
 		// The responses of this read end at other offsets, so one may reach the byte limit just before the proof.
 		return w.limit.clock-t.began > MaxWaitTime
-	case t.named(h) && !w.statesCommit(h) && (t.bytes >= w.limit.replicaFetchBytes || !w.mayLookAhead(t)):
-		// It cannot leak. A killed producer's marker comes only at its timeout, and all later records would wait.
+	case t.named(h) && !w.statesCommit(h) && !w.hasStableRecords(w.ledger.seen) && !w.mayLookAhead(t):
+		// It cannot leak, and nothing is left to read. Until then it waits like any other: a list also names a committed
+		// transaction whose marker was never written, if the producer's next one aborts.
 		return true
 	default:
 		return t.bytes >= MaxWaitBytes || w.limit.clock-t.began > MaxWaitTime

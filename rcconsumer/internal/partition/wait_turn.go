@@ -249,10 +249,7 @@ func (p *State) accountLocked(res *pass.Result, n int) {
 	if w == nil {
 		return
 	}
-	need := turn.account.Scanned(waitroom.Response{
-		Bytes: int64(n), Held: int64(w.WaitingBytes()), Decides: res.Next > p.cursor.Decided(),
-		Aborted: len(res.Kept) == 0 && res.Counts.AbortedBatches > 0,
-	})
+	need := turn.account.Scanned(waitroom.Response{Bytes: int64(n), Held: int64(w.WaitingBytes()), Decides: res.Next > p.cursor.Decided()})
 	if need > 0 && turn.queued {
 		p.env.Budget.RecordNeed(need)
 	}

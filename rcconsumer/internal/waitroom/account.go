@@ -22,7 +22,6 @@ type Response struct {
 	Bytes   int64
 	Held    int64 // the waiting batches after it
 	Decides bool  // it has decided a batch
-	Aborted bool  // and has dropped all those
 }
 
 // Scanned applies a response. If that has ended a wait, it returns the memory which that needed.
@@ -40,7 +39,7 @@ func (a *Account) Scanned(r Response) (need int64) {
 	}
 
 	a.decided += max(0, a.undecided+r.Bytes-r.Held)
-	if a.undecided > 0 && !r.Aborted { // a list ends the wait for an abort early
+	if a.undecided > 0 {
 		need = max(a.undecided, r.Held)
 		// One short transaction must not erase what the long ones have shown.
 		a.need = max(need, a.need-a.need/16)

@@ -24,22 +24,22 @@ import (
 
 // markerLimit says how far the consumer reads for a transaction's marker.
 type markerLimit struct {
-	bytes       int64
-	listedBytes int64         // in place of bytes, if a list names the transaction
-	time        time.Duration // for all look-aheads of a partition together
+	bytes int64
+	time  time.Duration // for all look-aheads of a partition together
+	// oneResponse is set if the consumer does not wait, and so may not even reach a marker within bytes.
+	oneResponse bool
 }
 
 func (f *lastFinder) markerLimit() markerLimit {
 	switch f.spec.markerMode {
 	case requireMarkers:
 		const none = math.MaxInt64 / 2
-		return markerLimit{bytes: none, listedBytes: none, time: none}
+		return markerLimit{bytes: none, time: none}
 	case trustAbortedList: // only a marker in the same response overrules the list
 		const defaultResponseBytes = 1 << 20
-		return markerLimit{listedBytes: int64(cmp.Or(f.leaders.MaxPartitionBytes, defaultResponseBytes))}
+		return markerLimit{bytes: int64(cmp.Or(f.leaders.MaxPartitionBytes, defaultResponseBytes)), oneResponse: true}
 	default:
-		listed := int64(cmp.Or(f.app.Config.ReplicaFetchBytes, abortset.DefaultReplicaFetchBytes))
-		return markerLimit{bytes: max(pass.MaxWaitBytes, listed), listedBytes: listed, time: pass.MaxWaitTime}
+		return markerLimit{bytes: max(pass.MaxWaitBytes, int64(f.app.Config.ReplicaFetchBytes)), time: pass.MaxWaitTime}
 	}
 }
 
@@ -176,7 +176,7 @@ func (o *txnOutcomes) prepend(run offsetRun) (returned bool) {
 	if run.entry != nil && (later.unmarked || !o.markerDecides(run)) {
 		return run.entry.Committed
 	}
-	if run.entry != nil && !run.entry.Committed && o.limit.bytes == 0 { // the marker may be in the consumer's next response
+	if run.entry != nil && !run.entry.Committed && o.limit.oneResponse { // the marker may be in the consumer's next response
 		return false
 	}
 	if later.unmarked && later.gaps == o.gaps && o.find != nil {
@@ -191,7 +191,7 @@ func (o *txnOutcomes) prepend(run offsetRun) (returned bool) {
 	case m.kind == abortset.Abort:
 		// However far it is: from a start inside this transaction, the consumer may reach it, and print nothing.
 		return false
-	case m.kind == abortset.Commit && m.position-run.position <= o.limit.listedBytes:
+	case m.kind == abortset.Commit && m.position-run.position <= o.limit.bytes:
 		return true
 	default:
 		return o.markersOnly || !o.listed(run)
@@ -201,7 +201,7 @@ func (o *txnOutcomes) prepend(run offsetRun) (returned bool) {
 // markerDecides reports whether the consumer goes by the producer's next marker, even if an entry covers the run.
 func (o *txnOutcomes) markerDecides(run offsetRun) bool {
 	m := o.markers[run.producer]
-	reached := (m.kind == abortset.Commit || m.kind == abortset.Abort) && m.position-run.position <= max(o.limit.bytes, o.limit.listedBytes)
+	reached := (m.kind == abortset.Commit || m.kind == abortset.Abort) && m.position-run.position <= o.limit.bytes
 	return reached && (m.gaps == o.gaps || o.listed(run) == (m.kind == abortset.Abort))
 }
 
@@ -260,12 +260,8 @@ func (o *txnOutcomes) openRuns(runs []offsetRun) (open []offsetRun) {
 // awaits reports whether the consumer would read beyond the look-ahead for the marker of any of the runs.
 func (o *txnOutcomes) awaits(open []offsetRun) bool {
 	return !o.ended && o.limit.time > 0 && slices.ContainsFunc(open, func(run offsetRun) bool {
-		limit := o.limit.bytes
-		if o.listed(run) && (run.entry == nil || !run.entry.Committed) {
-			limit = o.limit.listedBytes
-		}
 		_, marked := o.markers[run.producer]
-		return !marked && o.position-run.position <= limit
+		return !marked && o.position-run.position <= o.limit.bytes
 	})
 }
 

@@ -147,7 +147,7 @@ func TestLastCountsWhatTheConsumerReturns(t *testing.T) {
 			markerLog{log: slices.Concat(start(unlisted), largeBatches(4, 3), batchtest.Log{abort(7, unlisted)}), until: 4, lso: 8}, dropped, dropped, returned,
 		},
 		"a far commit": {
-			markerLog{log: slices.Concat(start(listed), largeBatches(4, 3), batchtest.Log{commit(7, listed)}), until: 4, lso: 8}, dropped, returned, dropped,
+			markerLog{log: slices.Concat(start(listed), largeBatches(4, 3), batchtest.Log{commit(7, listed)}), until: 4, lso: 8}, returned, returned, dropped,
 		},
 		"a gap before an abort":  {markerLog{log: start(unlisted, abort(5, unlisted)), until: 6, lso: 6}, returned, nil, returned},
 		"a gap before a commit":  {markerLog{log: start(listed, commit(5, listed)), until: 6, lso: 6}, dropped, nil, dropped},
@@ -206,7 +206,7 @@ func TestLookAheadOfLastIsLimited(t *testing.T) {
 		maxBytes   int
 	}{
 		"bytes":          {markerLog{log: slices.Concat(stable, long)}, limitedWait, true, pass.MaxWaitBytes + 5*mib},
-		"a listed one":   {markerLog{log: slices.Concat(one(listed), long)}, limitedWait, true, 2 * mib},
+		"a listed one":   {markerLog{log: slices.Concat(one(listed), long)}, limitedWait, true, pass.MaxWaitBytes + 5*mib},
 		"time":           {markerLog{log: slices.Concat(stable, long), lookAheadErr: kerr.NotLeaderForPartition}, limitedWait, true, mib},
 		"producer ID -1": {markerLog{log: slices.Concat(one(-1), long)}, requireMarkers, false, mib},
 		"hidden markers": {markerLog{log: slices.Concat(stable, long), hidesMarkers: true}, limitedWait, false, mib},
