@@ -24,7 +24,12 @@ func (c *Consumer) CommitUncommittedOffsets(ctx context.Context) error {
 	if c.group == nil {
 		return c.cl.CommitUncommittedOffsets(ctx)
 	}
-	return c.group.committer.commitAndWait(ctx, c.group.committer.gather(partition.SelectConfirmed))
+	cm := &c.group.committer
+	err := cm.commitAndWait(ctx, cm.gather(partition.SelectConfirmed))
+	if cm.followAll() {
+		cm.commitFollowingStarts(ctx)
+	}
+	return err
 }
 
 // CommitMarkedOffsets synchronously commits the marked offsets and returns the
@@ -39,8 +44,9 @@ func (c *Consumer) CommitMarkedOffsets(ctx context.Context) error {
 // CommitRecords synchronously commits the given records and all earlier records
 // of their partitions, and returns the first error. The commit advances past the
 // markers and aborted data that follow the last record. Records below the
-// committed offset have no effect. Nor has a polled record that was passed to Produce,
-// which overwrites its offset; a later record of its partition covers it.
+// committed offset have no effect. Nor has a polled record whose Produce has completed,
+// which overwrites its offset; a later record of its partition covers it. Do not pass one
+// that is still being produced.
 //
 // A partition that this member no longer owns, or whose committed offset it has
 // not fetched since the assignment, is rejected with REBALANCE_IN_PROGRESS. That
@@ -54,8 +60,13 @@ func (c *Consumer) CommitRecords(ctx context.Context, rs ...*kgo.Record) error {
 	if c.group == nil {
 		return c.cl.CommitRecords(ctx, rs...)
 	}
-	pending, stale := c.group.committer.offsetsForRecords(c.withoutProduced(rs))
-	return cmp.Or(c.group.committer.commitAndWait(ctx, pending), stale)
+	cm := &c.group.committer
+	pending, stale := cm.offsetsForRecords(c.withoutProduced(rs))
+	err := cm.commitAndWait(ctx, pending)
+	if cm.followTopics(pending) {
+		cm.commitFollowingStarts(ctx)
+	}
+	return cmp.Or(err, stale)
 }
 
 // CommitOffsetsSync commits exactly the given offsets and calls onDone before it
@@ -75,7 +86,12 @@ func (c *Consumer) CommitOffsetsSync(
 		c.cl.CommitOffsetsSync(ctx, nil, c.kgoCommitCallback(done))
 		return
 	}
-	c.group.committer.commitSync(ctx, c.group.committer.explicitOffsets(offsets), done)
+	cm := &c.group.committer
+	pending := cm.explicitOffsets(offsets)
+	cm.commitSync(ctx, pending, done)
+	if cm.followTopics(pending) {
+		cm.commitFollowingStarts(ctx)
+	}
 }
 
 // CommitOffsets is the asynchronous form of [Consumer.CommitOffsetsSync].
@@ -89,7 +105,14 @@ func (c *Consumer) CommitOffsets(
 		c.cl.CommitOffsets(ctx, nil, c.kgoCommitCallback(done))
 		return
 	}
-	c.group.committer.commitAsync(ctx, c.group.committer.explicitOffsets(offsets), done)
+	cm := &c.group.committer
+	pending := cm.explicitOffsets(offsets)
+	cm.commitAsync(ctx, pending, func(c *Consumer, req *kmsg.OffsetCommitRequest, resp *kmsg.OffsetCommitResponse, err error) {
+		if cm.followTopics(pending) { // before the response, its own partitions would still lack a commit
+			cm.wakeup()
+		}
+		done(c, req, resp, err)
+	})
 }
 
 func orNoop(fn commitFunc) commitFunc {
@@ -121,7 +144,7 @@ func (c *Consumer) usesMarks() bool {
 //
 // Marks never move backward. A record ahead of the current position, such as one
 // returned before a seek or in an earlier assignment, is ignored. So is a record
-// that was passed to Produce, and one of a topic that has since been recreated, which
+// whose Produce has completed, and one of a topic that has since been recreated, which
 // is logged as a warning.
 //
 // If a record's Context is from kgo.PreCommitFnContext, that function sets the

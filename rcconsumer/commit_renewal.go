@@ -15,19 +15,31 @@ import (
 // In a classic group, Kafka counts the retention of offsets from the time when the group becomes empty. Under KIP-848,
 // it counts from each partition's last commit. The commit of a quiet partition would then expire in a stop of seconds,
 // and the partition would start over or skip records. So its owner renews the commit, by repeating it.
+//
+// A classic group counts from the commit too while it runs without the topic, as after a rollback. A late partition
+// (see late_partitions.go) would then repeat its whole log, so those are renewed in any group.
 
 // renewalCheckInterval is the time between two looks for due renewals. kgo.AutoCommitInterval may be far longer.
 const renewalCheckInterval = 5 * time.Second
 
-// dueRenewals returns none in a classic group, even if that is only kgo's fallback.
+// dueRenewals goes by the protocol in use, which may be only kgo's fallback.
 func (cm *committer) dueRenewals() pendingOffsets {
 	cfg := &cm.c.cfg
 	// Without a session, an ordinary commit could overwrite one of the application's transactions.
 	ownTransactions := cfg.commitMode.isTransactional() && !cfg.session
-	if ownTransactions || cfg.commitRecordsOnly || !cm.c.monitor.UsesKIP848() {
+	switch {
+	case ownTransactions, cfg.commitRecordsOnly:
+		return nil
+	case cm.c.monitor.UsesKIP848():
+		return cm.gather(partition.SelectRenewal)
+	case cfg.start.IsMoving():
+		return cm.gather(partition.SelectRenewal).filter(func(k partition.Key, _ partition.Commit) bool {
+			t := cm.c.groupTopics.get(k.Topic)
+			return t.isLate(k.Partition)
+		})
+	default:
 		return nil
 	}
-	return cm.gather(partition.SelectRenewal)
 }
 
 // renew sends the renewals that are due. The application has not asked for them, so its callback gets no result.

@@ -117,6 +117,30 @@ func TestWhichMembersRenewACommit(t *testing.T) {
 	}
 }
 
+func TestClassicGroupRenewsOnlyLatePartitions(t *testing.T) {
+	t.Parallel()
+	for _, kind := range []string{"plain", "txn"} {
+		t.Run(kind, func(t *testing.T) {
+			rctest.WithEnv(t, 1, 2, func(t *testing.T, env *rctest.Env) {
+				env.Produce(rctest.Topic, 1, "a", "b")
+				var commits kadm.Offsets
+				commits.Add(kadm.Offset{Topic: rctest.Topic, Partition: 0, At: 0, Metadata: "kept;partitions=1"})
+				commits.Add(kadm.Offset{Topic: rctest.Topic, Partition: 1, At: 2, Metadata: "kept;partitions=1"})
+				require.NoError(t, kadm.NewClient(env.KgoClient()).CommitAllOffsets(t.Context(), "g", commits))
+				renewals := logCommits(env)
+				if kind == "txn" {
+					newSession(env, startAtEnd)
+				} else {
+					env.Consumer(rctest.InGroup(startAtEnd)...)
+				}
+				env.Sleep(46 * time.Second)
+				want := kind + " 2 0 kept;partitions=1"
+				require.Equal(t, []string{want, want}, renewals())
+			})
+		})
+	}
+}
+
 func TestShortRunRenewsWhenItLeaves(t *testing.T) {
 	t.Parallel()
 	for kind, start := range map[string]func(*rctest.Env) member{
@@ -307,5 +331,40 @@ func TestRealQuietCommitOutlastsAStop(t *testing.T) {
 	expires(topic + "kgo")
 	for _, client := range []string{"rcconsumer", "session"} {
 		require.EqualValues(t, 1, groupCommit(t, cluster, topic+client, topic).At, client)
+	}
+}
+
+// The classic groups have an added partition, which stays quiet for longer than the retention. A rollback then drops its topic.
+func TestRealLatePartitionOutlastsARollback(t *testing.T) {
+	t.Parallel()
+	cluster := kafkatest.Real(t, kafkatest.Config{Settings: map[string]string{"offsets.retention.minutes": "1", "offsets.retention.check.interval.ms": "500"}})
+	topic, other := cluster.Topic(t, kafkatest.TopicConfig{Partitions: 2}), cluster.Topic(t, kafkatest.TopicConfig{})
+	cluster.Produce(t, topic, 1, kafkatest.Values("handled"))
+	var commits kadm.Offsets
+	commits.Add(kadm.Offset{Topic: topic, Partition: 1, At: 1, LeaderEpoch: -1, Metadata: "member;partitions=1"})
+	start := func(client, topic string) member {
+		return newMember(t, cluster, client, kgo.ConsumerGroup(other+client), kgo.ConsumeTopics(topic), startAtEnd, kgo.Balancers(kgo.RangeBalancer()))
+	}
+	clients := []string{"rcconsumer", "session", "kgo"}
+	var members []member
+	for _, client := range clients {
+		require.NoError(t, cluster.Admin().CommitAllOffsets(t.Context(), other+client, commits))
+		members = append(members, start(client, topic))
+	}
+
+	rctest.Poll(members[2], time.Minute) // nothing shows the age of a commit
+	for i, client := range clients {
+		members[i].Close()
+		members[i] = start(client, other)
+		firstOffsetRead(t, cluster, members[i], other, 0)
+	}
+	kafkatest.Wait(t, "the expiry of kgo's commit", func(ctx context.Context) (string, bool) {
+		commits, err := cluster.Admin().FetchOffsets(ctx, other+"kgo")
+		return fmt.Sprint(err), err == nil && len(commits[topic]) == 0
+	})
+	cluster.Produce(t, topic, 1, kafkatest.Values("new"))
+	for i, client := range clients[:2] {
+		members[i].Close()
+		require.EqualValues(t, 1, firstOffsetRead(t, cluster, start(client, topic), topic, 1), client)
 	}
 }

@@ -2,6 +2,8 @@ package rcconsumer_test
 
 import (
 	"context"
+	"fmt"
+	"slices"
 	"testing"
 	"time"
 
@@ -139,6 +141,41 @@ func TestResetThatSkipsRecordsIsCommittedOnlyOnRequest(t *testing.T) {
 				require.Equal(t, test.want, env.Committed(0))
 			})
 		})
+	}
+}
+
+// The reset goes to 20, and the record there is returned before any commit. A restart must not reset again.
+func TestResetIsCommittedBeforeAnUnacknowledgedRecord(t *testing.T) {
+	t.Parallel()
+	ownRevoke := rcconsumer.OnPartitionsRevoked(func(context.Context, *rcconsumer.Consumer, map[string][]int32) {})
+	for name, test := range map[string]struct {
+		opts []kgo.Opt
+		want int64
+	}{
+		"auto":                     {nil, 20},
+		"marks":                    {[]kgo.Opt{kgo.AutoCommitMarks()}, 20},
+		"marks, own callback":      {[]kgo.Opt{kgo.AutoCommitMarks(), ownRevoke}, 20},
+		"manual, with the start":   {[]kgo.Opt{rctest.ManualCommit, rcconsumer.CommitStartOffset(true)}, 20},
+		"manual":                   {[]kgo.Opt{rctest.ManualCommit}, 5},
+		"marks, without the start": {[]kgo.Opt{kgo.AutoCommitMarks(), rcconsumer.CommitStartOffset(false)}, 5},
+	} {
+		for _, interval := range []time.Duration{time.Minute, time.Hour} { // with the second, only Close commits
+			t.Run(fmt.Sprint(name, " ", interval), func(t *testing.T) {
+				rctest.ForEachBalancer(t, 1, func(t *testing.T, env *rctest.Env, balancer []kgo.Opt) {
+					env.Produce(rctest.Topic, 0, rctest.Values(20)...)
+					env.StoreCommit(5, "")
+					require.NoError(t, env.DeleteRecords(rctest.Topic, 0, 10))
+					c := env.JoinedConsumer(slices.Concat(balancer, test.opts, []kgo.Opt{kgo.ConsumeResetOffset(kgo.NewOffset().AtEnd()), kgo.AutoCommitInterval(interval)})...)
+					env.Produce(rctest.Topic, 0, "unfinished")
+					require.Equal(t, []int64{20}, rctest.ReadOffsets(t, c, 1))
+					env.Sleep(2 * time.Minute)
+					if interval == time.Hour {
+						c.Close()
+					}
+					require.Equal(t, test.want, env.Committed(0))
+				}, "range", "KIP-848")
+			})
+		}
 	}
 }
 

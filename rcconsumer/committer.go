@@ -6,6 +6,7 @@ import (
 	"errors"
 	"maps"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -62,6 +63,8 @@ type committer struct {
 
 	failures monitor.SharedStreak
 	verifier commitVerifier
+	// followsAll is set once the application has committed for all topics; see manual_starts.go.
+	followsAll atomic.Bool
 }
 
 // isAutomatic reports whether returned records are auto-committed.
@@ -128,10 +131,7 @@ func (cm *committer) run(ctx context.Context) {
 
 // commitStarts commits the start offsets that have no commit yet, and the resets below a commit.
 func (cm *committer) commitStarts(ctx context.Context) {
-	if !cm.c.cfg.commitsStart() {
-		return
-	}
-	switch starts := cm.gather(partition.SelectStart); {
+	switch starts := cm.dueStarts(); {
 	case cm.c.session == nil:
 		cm.autoCommit(ctx, starts)
 	case len(starts) > 0:
@@ -145,7 +145,7 @@ func (cm *committer) commitStarts(ctx context.Context) {
 // cannot abandon a commit, so it must not send one from a group callback.
 func (cm *committer) awaitStarts(ctx context.Context) {
 	renews := cm.c.group.isLeaving() && len(cm.dueRenewals()) > 0 // otherwise the next owner does
-	if !renews && len(cm.gather(partition.SelectStart)) == 0 {
+	if !renews && len(cm.dueStarts()) == 0 {
 		return
 	}
 	done := make(chan struct{})
@@ -163,8 +163,8 @@ func (cm *committer) awaitStarts(ctx context.Context) {
 // otherwise resolve again.
 func (cm *committer) commitStartsOnRevoke(ctx context.Context) {
 	pending := make(pendingOffsets)
-	if cm.c.cfg.commitsStart() && cm.c.session == nil {
-		maps.Copy(pending, cm.gather(partition.SelectStart))
+	if cm.c.session == nil {
+		maps.Copy(pending, cm.dueStarts())
 	}
 
 	// In these modes commitOnRevoke does not run, and the application has no record whose commit would cover the

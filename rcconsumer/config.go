@@ -247,7 +247,7 @@ func (c *config) compile() error {
 	if err := c.readStatedOutcomes(); err != nil {
 		return err
 	}
-	if !c.regex || c.group != "" { // in a group, kgo matches the patterns
+	if !c.regex {
 		return nil
 	}
 	var err error

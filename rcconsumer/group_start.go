@@ -73,7 +73,7 @@ type groupStart struct {
 	recreated bool                  // offset is the reset policy
 }
 
-// startOf returns the committed offset, or else the start option, the reset policy or the log start.
+// startOf returns the committed offset, or else the start option, the reset policy, the log start or a time.
 func (g *group) startOf(k partition.Key, fetched kgo.Offset) groupStart {
 	rest := g.fetchedCommits[k]
 	t := g.get(k.Topic)
@@ -88,13 +88,16 @@ func (g *group) startOf(k partition.Key, fetched kgo.Offset) groupStart {
 	s.commit.Needed = s.commit.At.Offset >= 0
 	s.commit.At = committrack.NoOffset
 	s.recreated = t.wasRecreated(k.Partition)
-	switch {
+	switch byTime, found := g.c.startByTime(k.Topic); {
 	case s.recreated:
 		// The start option was meant for the old topic. A start at the end, for example, would skip the records that
 		// were written since the recreation. The reset policy applies instead, as it does without a group.
 		s.offset = g.c.cfg.rawRestart
 	case g.c.cfg.start.IsMoving() && t.isLate(k.Partition):
 		s.offset = kgo.NewOffset().AtStart()
+		s.commit.Needed = true
+	case found:
+		s.offset = byTime
 		s.commit.Needed = true
 	}
 	return s

@@ -28,6 +28,8 @@ type groupTopic struct {
 	recreated    bool       // the member knew another ID, so the start option no longer applies
 	size         int32      // partitions of the recreated topic when it was first seen; 0 if unknown
 	firstCount   *int32     // see late_partitions.go; nil if unknown
+	sighting     sighting   // see found_topics.go
+	followed     bool       // see manual_starts.go
 	resubscribed bool       // purged from kgo by resubscribe, so kgo may lack it
 	rejected     bool       // OffsetFetch has rejected kgo's ID, and resubscribe has not run since
 	purged       bool       // purged by the application and not added again

@@ -9,6 +9,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"example.com/readcommitted/internal/progress"
 	"example.com/readcommitted/rcconsumer/internal/topicid"
 )
 
@@ -40,13 +41,19 @@ func (gt *groupTopics) forgetFirstCount(topic string) {
 	}
 }
 
-// withFirstCount adds a topic's first count to the metadata of a commit, if that is only the member ID.
+// withFirstCount adds a topic's first count to the metadata of a commit, if that is only the member ID or a worker's
+// description. The application's own metadata may have a format that allows no suffix.
 func (g *group) withFirstCount(topic string, metadata *string, memberID string) *string {
-	if !g.c.cfg.start.IsMoving() || metadata == nil || *metadata != memberID {
+	if !g.c.cfg.start.IsMoving() || metadata == nil {
+		return metadata
+	}
+	// A commit that only passes markers keeps the earlier description, which may have the count.
+	bareDescription := progress.IsDescription(*metadata) && !strings.Contains(*metadata, firstCountKey)
+	if *metadata != memberID && !bareDescription {
 		return metadata
 	}
 	if n := g.get(topic).firstCount; n != nil {
-		return new(fmt.Sprint(memberID, firstCountKey, *n))
+		return new(fmt.Sprint(*metadata, firstCountKey, *n))
 	}
 	return metadata
 }

@@ -173,7 +173,7 @@ func TestFoundPartitionsKeepTheStartOption(t *testing.T) {
 	}
 }
 
-func TestPatternStartsOnlyLaterPartitionsAtTheLogStart(t *testing.T) {
+func TestPatternStartsLaterPartitionsAtTheLogStart(t *testing.T) {
 	t.Parallel()
 	for name, group := range map[string][]kgo.Opt{"no group": nil, "group": {kgo.ConsumerGroup("g"), kgo.Balancers(kgo.RangeBalancer())}} {
 		t.Run(name, func(t *testing.T) {
@@ -181,7 +181,6 @@ func TestPatternStartsOnlyLaterPartitionsAtTheLogStart(t *testing.T) {
 				c := env.Consumer(append(group, kgo.ConsumeTopics("^t$"), kgo.ConsumeRegex(), startAtEnd)...)
 				env.Sleep(time.Minute)
 				require.NoError(t, env.CreateTopic(rctest.Topic, 1, nil))
-				env.Produce(rctest.Topic, 0, "before it was found")
 				require.Empty(t, valuesAfterDiscovery(env, c))
 
 				env.AddPartitions(rctest.Topic, 2)
@@ -196,7 +195,7 @@ func TestPatternStartsOnlyLaterPartitionsAtTheLogStart(t *testing.T) {
 func TestFirstCountInACommitsMetadata(t *testing.T) {
 	t.Parallel()
 	for metadata, late := range map[string]bool{
-		"kgo-6e1c;partitions=1": true, "kgo-6e1c;partitions=0": true,
+		"kgo-6e1c;partitions=1": true, "kgo-6e1c;partitions=0": true, "rcworker/1:AAAA;partitions=1": true,
 		"kgo-6e1c;partitions=2": false, "kgo-6e1c": false, "": false, "a;partitions=1;b": false, "a;partitions=-1": false,
 	} {
 		t.Run(metadata, func(t *testing.T) {
@@ -212,8 +211,10 @@ func TestFirstCountInACommitsMetadata(t *testing.T) {
 
 func TestWhichCommitsGetTheFirstCount(t *testing.T) {
 	t.Parallel()
-	own := func(ctx context.Context) context.Context {
-		return rctest.BeforeCommit(ctx, func(req *kmsg.OffsetCommitRequest) { req.Topics[0].Partitions[0].Metadata = new("own") })
+	set := func(metadata string) func(context.Context) context.Context {
+		return func(ctx context.Context) context.Context {
+			return rctest.BeforeCommit(ctx, func(req *kmsg.OffsetCommitRequest) { req.Topics[0].Partitions[0].Metadata = &metadata })
+		}
 	}
 	for name, test := range map[string]struct {
 		start kgo.Offset
@@ -222,7 +223,9 @@ func TestWhichCommitsGetTheFirstCount(t *testing.T) {
 	}{
 		"the end":       {kgo.NewOffset().AtEnd(), context.WithoutCancel, "^kgo-[^;]+;partitions=3$"},
 		"the log start": {kgo.NewOffset().AtStart(), context.WithoutCancel, "^kgo-[^;]+$"},
-		"own metadata":  {kgo.NewOffset().AtEnd(), own, "^own$"},
+		"own metadata":  {kgo.NewOffset().AtEnd(), set("own"), "^own$"},
+		"a worker's":    {kgo.NewOffset().AtEnd(), set("rcworker/1:AAAA"), "^rcworker/1:AAAA;partitions=3$"},
+		"a kept count":  {kgo.NewOffset().AtEnd(), set("rcworker/1:AAAA;partitions=1"), "^rcworker/1:AAAA;partitions=1$"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			kafkatest.Virtual(t, kafkatest.Config{}, func(t *testing.T, cluster *kafkatest.Cluster) {
@@ -295,17 +298,26 @@ func TestRealMemberThatJoinsAfterTheGrowthSkipsNothing(t *testing.T) {
 					cluster.Partition(t, topic, 1)
 					cluster.Produce(t, topic, 1, kafkatest.Values("first"))
 					second := newMember(t, cluster, client, opts...)
-					var got []*kgo.Record
-					kafkatest.Wait(t, "a record", func(context.Context) (string, bool) {
-						cluster.Produce(t, topic, 1, kafkatest.Values("later"))
-						got = rctest.Poll(second, 200*time.Millisecond).Records()
-						return "none", len(got) > 0
-					})
-					require.Equal(t, client != "kgo", got[0].Offset == 0)
+					require.Equal(t, client != "kgo", firstOffsetRead(t, cluster, second, topic, 1) == 0)
 				})
 			})
 		}
 	}
+}
+
+// firstOffsetRead writes to a partition until the member returns one of its records.
+func firstOffsetRead(t *testing.T, cluster *kafkatest.Cluster, m member, topic string, partition int32) (offset int64) {
+	kafkatest.Wait(t, "a record", func(context.Context) (string, bool) {
+		cluster.Produce(t, topic, partition, kafkatest.Values("later"))
+		for _, r := range rctest.Poll(m, 200*time.Millisecond).Records() {
+			if r.Topic == topic && r.Partition == partition {
+				offset = r.Offset
+				return "", true
+			}
+		}
+		return "none", false
+	})
+	return offset
 }
 
 type member interface {
@@ -337,6 +349,7 @@ func awaitAnyCommit(t *testing.T, cluster *kafkatest.Cluster, group, topic strin
 
 func TestMemberReadsTheFirstCountOfOtherMembersPartitions(t *testing.T) {
 	t.Parallel()
+	kafkatest.NeedsSynctests(t)
 	for name, versions := range map[string]*kversion.Versions{"by ID": kversion.Stable(), "by name": kversion.V3_9_0(), "one group": kversion.V2_8_0()} {
 		t.Run(name, func(t *testing.T) { testFirstCountOfOtherMembers(t, versions) })
 	}

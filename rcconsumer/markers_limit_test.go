@@ -253,10 +253,11 @@ func TestListedAbortEndsAtAGap(t *testing.T) {
 	})
 }
 
-func TestListedTransactionWaitsOnlyForReplicaFetchBytes(t *testing.T) {
+// The producer was killed, so its marker is 40 MB away.
+func TestListedTransactionWaitsUpToTheLimit(t *testing.T) {
 	log := new(batchtest.Replica)
 	log.Write(7, 1, 100)
-	for range 500 {
+	for range 2500 {
 		log.WriteTxn(8, true, 1, 16, 1000)
 	}
 	log.EndTxn(7, false)
@@ -265,9 +266,10 @@ func TestListedTransactionWaitsOnlyForReplicaFetchBytes(t *testing.T) {
 		r := newReplicaRead(t, env, modestLink)
 		r.add(1, log, 0)
 		c := r.consumer()
-		r.poll(c, time.Second, 1)
-		require.Less(t, r.downloaded(), 2200_000)
+		r.poll(c, pass.MaxWaitTime, 1)
+		require.InDelta(t, pass.MaxWaitBytes, r.downloaded(), 4<<20)
 		r.finish(c)
+		require.Less(t, r.downloads(), 1.05)
 		require.Zero(t, expiredWaits(c), "it cannot leak")
 	})
 }

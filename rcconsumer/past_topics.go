@@ -126,6 +126,7 @@ func (c *Consumer) releaseDeleted(topic string) {
 		c.groupTopics.update(topic, func(t *groupTopic) { t.deletedID = id })
 		c.release(p)
 	}
+	c.groupTopics.update(topic, func(t *groupTopic) { t.sighting = sighting{releasedAt: time.Now()} })
 }
 
 // checkReturn is reportRecreation for a consumer without a group, after releaseDeleted.

@@ -25,7 +25,12 @@ func (c *Consumer) wasProduced(r *kgo.Record) bool {
 	if p == nil {
 		return !c.origins.Knows(r)
 	}
-	return r.Offset < 0 || r.Offset >= p.Snapshot().Position.Next // the former is of a failed Produce
+	if r.Offset < 0 || r.Offset >= p.Snapshot().Position.Next { // the former is of a failed Produce
+		return true
+	}
+	// A poll may have passed the copy too. Produce sets a timestamp; a record without one was built for a commit, and has a
+	// context for its metadata.
+	return !r.Timestamp.IsZero() && r.Offset >= p.EpochlessEnd()
 }
 
 // withoutProduced leaves rs unchanged.

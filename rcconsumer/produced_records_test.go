@@ -2,12 +2,14 @@ package rcconsumer_test
 
 import (
 	"context"
+	"fmt"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"example.com/readcommitted/internal/testkit/batchtest"
 	"example.com/readcommitted/internal/testkit/kafkatest"
 	"example.com/readcommitted/rcconsumer"
 	"example.com/readcommitted/rcconsumer/internal/rctest"
@@ -22,7 +24,7 @@ type acknowledger interface {
 	CommitMarkedOffsets(context.Context) error
 }
 
-// Each program polls offsets 0 to 4 of 20, and passes record 1 to Produce.
+// Each program polls offsets 0 to 4 of 20, and passes record 1 to Produce. It may poll on until the copy has come.
 func TestRealCommitIgnoresAProducedRecord(t *testing.T) {
 	t.Parallel()
 	for name, acknowledge := range map[string]func(*testing.T, acknowledger, []*kgo.Record){
@@ -40,26 +42,29 @@ func TestRealCommitIgnoresAProducedRecord(t *testing.T) {
 		},
 	} {
 		for _, client := range []string{"kgo", "rcconsumer"} {
-			t.Run(name+"/"+client, func(t *testing.T) {
-				t.Parallel()
-				kafkatest.EachVirtual(t, kafkatest.Config{}, func(t *testing.T, cluster *kafkatest.Cluster) {
-					topic, group := cluster.Topic(t, kafkatest.TopicConfig{}), kafkatest.Name(t)
-					cluster.Produce(t, topic, 0, kafkatest.Values(rctest.Values(20)...))
-					opts := []kgo.Opt{kgo.ConsumerGroup(group), kgo.ConsumeTopics(topic), kgo.AutoCommitMarks()}
-					var c acknowledger
-					if client == "kgo" {
-						c = cluster.Client(t, opts...)
-					} else {
-						c = consumerOf(t, cluster, opts...)
-					}
+			for _, protocol := range []string{"range", "KIP-848"} {
+				for _, pollsCopy := range []bool{false, true} {
+					t.Run(fmt.Sprint(name, "/", client, "/", protocol, "/", pollsCopy), func(t *testing.T) {
+						t.Parallel()
+						kafkatest.EachVirtual(t, kafkatest.Config{}, func(t *testing.T, cluster *kafkatest.Cluster) {
+							topic, group := cluster.Topic(t, kafkatest.TopicConfig{}), kafkatest.Name(t)
+							cluster.Produce(t, topic, 0, kafkatest.Values(rctest.Values(20)...))
+							opts := append(rctest.BalancerOpts[protocol][:1:1], kgo.ConsumerGroup(group), kgo.ConsumeTopics(topic), kgo.AutoCommitMarks())
+							c, ok := newMember(t, cluster, client, opts...).(acknowledger)
+							require.True(t, ok)
 
-					records := c.PollRecords(t.Context(), 5).Records()
-					require.Len(t, records, 5)
-					require.NoError(t, c.ProduceSync(t.Context(), records[1]).FirstErr())
-					acknowledge(t, c, records)
-					require.EqualValues(t, 5, groupCommit(t, cluster, group, topic).At)
-				})
-			})
+							records := c.PollRecords(t.Context(), 5).Records()
+							require.Len(t, records, 5)
+							require.NoError(t, c.ProduceSync(t.Context(), records[1]).FirstErr())
+							for polled := 5; pollsCopy && polled < 21; {
+								polled += c.PollRecords(t.Context(), 0).NumRecords()
+							}
+							acknowledge(t, c, records)
+							require.EqualValues(t, 5, groupCommit(t, cluster, group, topic).At)
+						})
+					})
+				}
+			}
 		}
 	}
 }
@@ -101,16 +106,19 @@ func TestRecordWhoseProduceFailedCommitsNothing(t *testing.T) {
 
 func TestRecordsWithoutAnEpochAreStillCommitted(t *testing.T) {
 	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
-		env.Produce(rctest.Topic, 0, rctest.Values(9)...)
+		env.Stub(0, batchtest.MessageV1(0, 0), batchtest.Data(1, 8))
 		c := env.JoinedConsumer(rctest.ManualCommit)
-		traced := c.PollRecords(t.Context(), 1).Records()[0]
-		traced.LeaderEpoch = -1
+		traced := rctest.Read(t, c, 9)[0]
+		require.EqualValues(t, -1, traced.LeaderEpoch)
 		traced.Context = t.Context()
 		require.NoError(t, c.CommitRecords(t.Context(), traced))
 		require.EqualValues(t, 1, env.Committed(0))
 
 		require.NoError(t, c.CommitRecords(t.Context(), &kgo.Record{Topic: rctest.Topic, Offset: 6, LeaderEpoch: -1}))
 		require.EqualValues(t, 7, env.Committed(0), "the application has built this one")
+
+		require.NoError(t, c.CommitRecords(t.Context(), &kgo.Record{Topic: rctest.Topic, Offset: 7, LeaderEpoch: -1, Context: t.Context()}))
+		require.EqualValues(t, 8, env.Committed(0), "and this one, with a context for its metadata")
 	})
 }
 
@@ -124,4 +132,18 @@ func TestEndAfterRefusesAProducedRecord(t *testing.T) {
 		require.False(t, committed)
 		require.NotErrorAs(t, err, new(*rcconsumer.StaleRecordsError))
 	}, kgo.AutoCommitInterval(time.Hour))
+}
+
+func TestEndAfterRefusesAProducedRecordWhoseCopyWasPolled(t *testing.T) {
+	rctest.ForEachBalancer(t, 1, func(t *testing.T, env *rctest.Env, balancer []kgo.Opt) {
+		env.Produce(rctest.Topic, 0, "a", "unfinished")
+		s := newSession(env, balancer...)
+		require.NoError(t, s.Begin())
+		r := s.PollFetches(t.Context()).Records()[0]
+		require.NoError(t, env.KgoClient().ProduceSync(t.Context(), r).FirstErr())
+		require.EqualValues(t, 2, s.PollFetches(t.Context()).Records()[0].Offset)
+		_, err := s.EndAfter(t.Context(), r)
+		require.ErrorContains(t, err, "produce a copy")
+		require.EqualValues(t, -1, env.Committed(0))
+	}, "range", "KIP-848")
 }

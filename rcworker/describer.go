@@ -12,8 +12,8 @@ import (
 )
 
 const (
-	// maxMetadataBytes is Kafka's default for offset.metadata.max.bytes.
-	maxMetadataBytes = 4096
+	// maxMetadataBytes is Kafka's default for offset.metadata.max.bytes, less the consumer's part.
+	maxMetadataBytes = 4096 - progress.MaxSuffixBytes
 	// minSuspectBytes is the metadata of a commit above which its size may explain UNKNOWN_SERVER_ERROR.
 	minSuspectBytes = 2 * maxMetadataBytes
 )

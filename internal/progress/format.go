@@ -15,6 +15,8 @@
 //     offset from the previous key's, or from the committed offset.
 //  4. The CRC-32C of all that.
 //
+// The consumer may append ";partitions=N". A reader ignores all from the semicolon on.
+//
 // A record is finished if a span has its offset and epoch, unless its key is listed at or before its offset.
 // The hash also orders the keys, so a collision is safe. Metadata that is corrupt, or names another offset or
 // topic ID, covers nothing. A reader drops it when its position moves back, and writes none while a record
@@ -73,6 +75,9 @@ const (
 	spanShare = 32
 	minSpans  = 32
 )
+
+// MaxSuffixBytes is the room to leave after a description, for what the consumer appends.
+const MaxSuffixBytes = len(";partitions=2147483647")
 
 var encoding = base64.RawStdEncoding.Strict()
 
@@ -147,6 +152,7 @@ func Decode(metadata string, committed int64) Description {
 	if !known {
 		return Description{}
 	}
+	text, _, _ = strings.Cut(text, ";")
 	payload, err := encoding.DecodeString(text)
 	size := len(payload) - checksumBytes
 	if err != nil || size < len(TopicID{}) || crc32.Checksum(payload[:size], castagnoli) != binary.BigEndian.Uint32(payload[size:]) {

@@ -31,6 +31,7 @@ func TestGoldenStrings(t *testing.T) {
 		require.True(t, complete)
 		require.Equal(t, golden.metadata, metadata)
 		require.Equal(t, golden.want, Decode(golden.metadata, golden.committed))
+		require.Equal(t, golden.want, Decode(golden.metadata+";partitions=3", golden.committed))
 	}
 }
 

@@ -322,6 +322,13 @@ func (t *Tracker) PassedNoRecord(next kgo.EpochOffset, ahead bool) bool {
 // UncommittedReset reports whether a forward reset has passed the committed offset.
 func (t *Tracker) UncommittedReset() bool { return t.start > max(t.base, t.committed.Offset) }
 
+// PastReset returns the first returned offset after such a reset, if no uncommitted record precedes the reset. next is
+// the position.
+func (t *Tracker) PastReset(next kgo.EpochOffset) (at kgo.EpochOffset, ok bool) {
+	at = t.Extend(kgo.EpochOffset{Epoch: -1, Offset: max(t.base, t.committed.Offset)}, next)
+	return at, t.UncommittedReset() && at.Offset >= t.start
+}
+
 // Confirm records that the application is committing at. It matters when at
 // equals the committed offset, because no request is sent in that case.
 func (t *Tracker) Confirm(at kgo.EpochOffset) {

@@ -177,6 +177,7 @@ func (p *State) selectForTransactionLocked(idle bool) (Commit, bool) {
 	tracker := &p.group.tracker
 	at, settled := p.commitPositionLocked(), tracker.Settled()
 	start, needsStart := p.uncommittedStartLocked()
+	needsStart = needsStart && p.env.CommitsStart
 
 	// If the position is not committed now, the start must be. The next owner would otherwise resolve a later one,
 	// and skip records.
@@ -292,6 +293,7 @@ func (p *State) extendCommitLocked(at kgo.EpochOffset) kgo.EpochOffset {
 
 // trailingCommitLocked returns the position if all returned records are
 // committed and the position has since passed markers, aborted data or deleted records.
+// After a forward reset, it may return the first uncommitted record instead.
 func (p *State) trailingCommitLocked() (at kgo.EpochOffset, ok bool) {
 	at = p.commitPositionLocked()
 	tracker := &p.group.tracker
@@ -302,8 +304,18 @@ func (p *State) trailingCommitLocked() (at kgo.EpochOffset, ok bool) {
 	ahead := exact && p.start.Stored && p.pos.Committed < at.Offset && at.Offset <= p.pos.HighWatermark
 	first := p.env.CommitsStart && tracker.PassedNoRecord(at, ahead)
 
-	// If a returned record is uncommitted, this commit would pass it, and a crash would lose it.
-	return at, !p.env.CommitRecordsOnly && (tracker.AllCommitted() || first) && at.Offset > tracker.Committed().Offset
+	switch {
+	case p.env.CommitRecordsOnly:
+		return at, false
+	case tracker.AllCommitted(), first:
+		return at, at.Offset > tracker.Committed().Offset
+	case p.env.CommitsStart:
+		// The position would pass an uncommitted record. But without any commit, a restart would reset again, and skip
+		// that record too.
+		return tracker.PastReset(at)
+	default:
+		return at, false
+	}
 }
 
 // commitTopicIDLocked returns the ID of the topic that the partition's offsets belong

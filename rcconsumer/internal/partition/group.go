@@ -6,6 +6,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"example.com/readcommitted/internal/pass"
 	"example.com/readcommitted/rcconsumer/internal/committrack"
 	"example.com/readcommitted/rcconsumer/internal/cursor"
 	"example.com/readcommitted/rcconsumer/internal/kgoopt"
@@ -41,6 +42,8 @@ type groupState struct {
 	recordTopics []string
 	// highestNext is the highest position before any seek or reset.
 	highestNext int64
+	// epochlessEnd follows the highest returned record that has no leader epoch.
+	epochlessEnd int64
 	// pendingSeek is the target of a SetOffsets call in cursor.Initializing. It overrides the
 	// group's offset.
 	pendingSeek *kgo.EpochOffset
@@ -65,6 +68,14 @@ func (g *groupState) initialize(commit GroupCommit, resumes bool) {
 
 // deferSeek records a seek that precedes initialize.
 func (g *groupState) deferSeek(to kgo.EpochOffset) { g.pendingSeek = &to }
+
+// returned records that a poll has returned the offsets first to last of a batch.
+func (g *groupState) returned(first, last int64, batch *pass.Kept) {
+	g.tracker.AddReturned(first, last, batch.Epoch, batch.EpochBefore)
+	if batch.Epoch < 0 {
+		g.epochlessEnd = max(g.epochlessEnd, last+1)
+	}
+}
 
 // store records any commit of this assignment.
 func (g *groupState) store(commit GroupCommit) {
@@ -115,6 +126,13 @@ func (g *groupState) revoke(lost bool) {
 func (g *groupState) revoked() bool { return g.ownership != partitionOwned }
 
 func (g *groupState) lost() bool { return g.ownership == partitionLost }
+
+// EpochlessEnd returns an offset from which all records that this assignment has returned have a leader epoch.
+func (p *State) EpochlessEnd() int64 {
+	p.lockPassive()
+	defer p.unlock()
+	return p.group.epochlessEnd
+}
 
 // Initialize sets the start offset of a newly assigned partition. A pending seek
 // takes precedence. It returns false if the partition is already initialized. recreated is

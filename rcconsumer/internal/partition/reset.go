@@ -141,7 +141,7 @@ func (p *State) applyResetLocked(j *ResetJob) {
 		p.events.Moved = true
 
 		// Without a commit, the next owner would start at a later offset, and skip the records in between.
-		if p.env.CommitsStart && (j.strategy.spec.IsMoving() || j.strategy.needsCommit) && p.pos.Committed < 0 {
+		if p.env.InGroup && (j.strategy.spec.IsMoving() || j.strategy.needsCommit) && p.pos.Committed < 0 {
 			p.group.tracker.SetMovingStart()
 			p.events.CommitStart = true
 		}

@@ -245,7 +245,7 @@ func (p *State) recordReturnedLocked(cf *fetchbuf.CompletedFetch, records []*kgo
 		if n := min(len(records), chunk.Counts[0]); n > 0 {
 			p.stats.AddDelivered(k, n, !cf.Resumed)
 			if p.env.InGroup && !k.Control { // markers need no acknowledgement
-				p.group.tracker.AddReturned(records[0].Offset, records[n-1].Offset, k.Epoch, k.EpochBefore)
+				p.group.returned(records[0].Offset, records[n-1].Offset, k)
 			}
 			chunk.Counts[0] -= n
 			if chunk.Counts[0] > 0 {
