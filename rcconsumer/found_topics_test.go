@@ -78,7 +78,7 @@ func TestFirstMatchStartsAtTheEndWhateverItsTimestamps(t *testing.T) {
 func TestPurgedMatchStartsAtTheEnd(t *testing.T) {
 	forEachPattern(t, 0, func(t *testing.T, env *rctest.Env, opts []kgo.Opt) {
 		c := env.Consumer(append(opts, kgo.MetadataMaxAge(time.Minute), rcconsumer.CommitThroughMarkers(false), kgo.AutoCommitInterval(time.Hour))...)
-		env.Sleep(time.Minute)
+		env.Sleep(time.Minute + time.Second)
 		createAged(env, 0)
 		env.Sleep(2 * time.Minute)
 		rctest.Purge(c)

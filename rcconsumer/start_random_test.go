@@ -57,8 +57,7 @@ type startModel struct {
 
 	topics  []*modelTopic
 	members []func() // each stops one
-	owed    []string // each other record must not arrive, unless it is excused
-	excused []string
+	owed    []string // no other record may arrive
 	trace   []string
 
 	mu  sync.Mutex
@@ -68,10 +67,10 @@ type startModel struct {
 type modelTopic struct {
 	name       string
 	partitions int32
-	// unfound is set until the group has had the time to find a pattern's new topic. The guide allows a deploy in that time
-	// to skip the records so far, which are in early.
-	unfound bool
-	early   []string
+	// unfound is set until the group has had the time to find a pattern's new topic, and early has its records of that time.
+	// The guide allows a deploy to skip those: the new member starts at the end, as of its assignment.
+	unfound, deployed bool
+	early             []string
 }
 
 const (
@@ -84,7 +83,7 @@ func (m *startModel) log(action string, topic *modelTopic) {
 }
 
 func (m *startModel) write(topic *modelTopic, partition int32) {
-	value := fmt.Sprint(topic.name, "/", partition, "#", len(m.owed)+len(m.excused))
+	value := fmt.Sprint(topic.name, "/", partition, "#", len(m.owed))
 	m.env.Produce(topic.name, partition, value)
 	m.owed = append(m.owed, value)
 	if topic.unfound {
@@ -95,9 +94,7 @@ func (m *startModel) write(topic *modelTopic, partition int32) {
 
 func (m *startModel) join() {
 	for _, topic := range m.topics {
-		if topic.unfound {
-			m.excused = append(m.excused, topic.early...)
-		}
+		topic.deployed = topic.deployed || topic.unfound
 	}
 	c := m.env.Consumer(m.opts...)
 	ctx, cancel := context.WithCancel(m.env.T.Context())
@@ -211,7 +208,13 @@ func (m *startModel) run() {
 		require.GreaterOrEqual(m.env.T, i, 0, "%q is old, or has been repeated: %q", value, m.trace)
 		m.owed = slices.Delete(m.owed, i, i+1)
 	}
-	require.Subset(m.env.T, m.excused, m.owed, "records were skipped: %q", m.trace)
+	var excused []string
+	for _, topic := range m.topics {
+		if topic.deployed {
+			excused = append(excused, topic.early...)
+		}
+	}
+	require.Subset(m.env.T, excused, m.owed, "records were skipped: %q", m.trace)
 }
 
 func TestRandomStartsMatchModel(t *testing.T) {
