@@ -26,8 +26,8 @@ type Config[Tx any] struct {
 	// a deadlock, a statement that does not fit the schema and an outage of the database are retried in any case. So is
 	// a batch that may have used the column types of an earlier schema, even if Apply has succeeded.
 	Apply func(ctx context.Context, tx Tx, records []*kgo.Record) error
-	// Reject stores a record that can never succeed, in the transaction that passes it. Its errors are retried.
-	// Without Reject, Run stops at such a record.
+	// Reject stores a record that can never succeed, in the transaction that passes it. Its errors are retried, so
+	// it must not change the record's bytes either. Without Reject, Run stops at such a record.
 	Reject func(ctx context.Context, tx Tx, record *kgo.Record, cause error) error
 
 	// BatchSize is the most records in a transaction. The default is 1,000. A batch also ends at 4 MiB.

@@ -80,7 +80,7 @@ func namedBy(err error, jobs []*tracker.Job) (named []badRecord) {
 
 // giveUpNamed takes the records out of their jobs.
 func (w *Worker) giveUpNamed(callCtx context.Context, named []badRecord) attemptResult {
-	if w.deadLetters == nil && w.cfg.OnFailure == nil {
+	if !w.cfg.givesUp() {
 		return attemptResult{outcome: failed, err: named[0].failure()}
 	}
 

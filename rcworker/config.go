@@ -24,8 +24,9 @@ type Config struct {
 	// outlasts Run's, and ends after DrainTimeout or when the partition is lost. An error after that
 	// leaves the record to the next owner, without a retry, a dead letter or OnFailure.
 	//
-	// The handler may pass its record to ProduceSync, which rewrites it. A retry and OnFailure get a new record
-	// with the key, value and headers that the handler has left, and all other fields as they were polled.
+	// The handler may change its record, also in place, or pass it to ProduceSync. A retry, OnFailure and a dead
+	// letter get the record as it was polled. Only a call's changes to the headers last, and only if that call has
+	// left the key and the value unchanged.
 	Handle func(context.Context, *kgo.Record) error
 	// HandleBatch is like Handle for up to BatchSize consecutive records of one partition, which succeed
 	// or fail together. By default it does not wait for a batch to fill. Its context has no record's values.
@@ -61,6 +62,11 @@ type Config struct {
 	// Such a batch succeeds, fails and is retried as a whole. Its context ends with that of any of its
 	// partitions. After an error, the handler then gets the other records again, without using up a retry.
 	MixPartitions bool
+	// NoInPlaceEdits promises that neither the handler nor OnFailure overwrites the bytes of a key, a value or a
+	// header, or recycles a record that then fails. They may still assign other slices. The worker then saves the
+	// copy of those bytes that it makes before each call if the record can be needed again: with retries,
+	// DeadLetterTopic, OnFailure, MixPartitions or Transform. The default is false.
+	NoInPlaceEdits bool
 
 	// Concurrency is the most handlers that run at once. The default is 1, which handles each partition
 	// in offset order. If handlers compute rather than wait, use the number of cores: more would only delay
@@ -117,8 +123,9 @@ type Config struct {
 	// Backoff returns the least delay after a record's nth failure. The default doubles from 100 ms to 10 s,
 	// and adds up to a tenth at random.
 	Backoff func(n int) time.Duration
-	// DeadLetterTopic receives a record after its last attempt, which finishes it. The record keeps its key,
-	// value and headers, as the handler has left them, and gets the headers that begin with [HeaderTopic].
+	// DeadLetterTopic receives a record after its last attempt, which finishes it. The letter has the polled
+	// key and value, the record's headers, and those that begin with [HeaderTopic]. To redact it, assign a new
+	// value in a kgo.HookProduceRecordBuffered. [Replay] then gets that value.
 	//
 	// Without [BadRecords], a failed batch is halved until its bad records are alone, so the handler gets the
 	// others again. Each half has one attempt, and a single record has Retries. A half waits for Backoff(1),
@@ -199,6 +206,9 @@ func defaultBackoff(n int) time.Duration {
 	d := min(100*time.Millisecond<<min(n-1, 10), 10*time.Second)
 	return d + rand.N(d/10)
 }
+
+// givesUp reports whether the worker goes on after a record's last attempt.
+func (c *Config) givesUp() bool { return c.DeadLetterTopic != "" || c.OnFailure != nil }
 
 func (c *Config) validate(drainLimit time.Duration) error {
 	switch {

@@ -19,7 +19,9 @@ type HandlerError struct {
 	Partition int32
 	Offset    int64
 
-	Records  []*kgo.Record // one, unless it is from HandleBatch
+	// Records has one record, unless it is from HandleBatch. In an error of Run, they may have the handler's
+	// in-place edits; see [Config.NoInPlaceEdits] for when the worker keeps a copy.
+	Records  []*kgo.Record
 	Attempts int
 	Err      error // from the handler, or a [*PanicError]
 }

@@ -76,7 +76,7 @@ func (w *Worker) runJobs() {
 	h.waking = false
 
 	var jobs []*tracker.Job
-	var before snapshot
+	before := snapshot{copiesBytes: w.cfg.needsCopies()}
 	for !h.closed {
 		clear(jobs) // an idle goroutine keeps no records reachable
 		jobs = w.tracker.Start(jobs[:0], now)

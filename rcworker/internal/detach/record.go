@@ -1,6 +1,7 @@
 package detach
 
 import (
+	"bytes"
 	"context"
 	"slices"
 	"strings"
@@ -32,15 +33,21 @@ func Copy(r *kgo.Record) *kgo.Record {
 	return c
 }
 
-// Restore returns a new record with the key, the value and the headers of used, and the other fields of saved.
+// Restore returns a new record with the fields of saved, whose bytes it shares. It has the headers of used, unless the
+// key or the value has changed: a header could then describe that change, and call an encoded value decoded.
+//
 // A producer may still own used, so Restore neither recycles it nor touches a field that kgo writes.
 func Restore(saved, used *kgo.Record) *kgo.Record {
 	c := shallowCopy(saved)
-	c.Key = used.Key
-	c.Value = used.Value
-	c.Headers = slices.Clone(used.Headers) // a producer's hook may replace a header in place
+	if sameField(saved.Key, used.Key) && sameField(saved.Value, used.Value) {
+		c.Headers = used.Headers
+	}
+	c.Headers = slices.Clone(c.Headers) // a producer's hook may replace a header in place
 	return c
 }
+
+// sameField tells a tombstone from an empty value.
+func sameField(a, b []byte) bool { return bytes.Equal(a, b) && (a == nil) == (b == nil) }
 
 func shallowCopy(r *kgo.Record) *kgo.Record {
 	c := *r
