@@ -121,7 +121,7 @@ func (b *bank) startCopiers(ctx context.Context, t *testing.T, listener string, 
 
 	add("worker", inTopic, func(output string, opts []kgo.Opt) (func(context.Context) error, error) {
 		giveUp := func(context.Context, *kgo.Record) error { return rcworker.Permanent(errors.New("malformed")) }
-		w, err := rcworker.New(rcworker.Config{Handle: giveUp, DeadLetterTopic: output, Concurrency: 8, Order: rcworker.Unordered}, opts...)
+		w, err := rcworker.New(rcworker.Config{Handle: giveUp, Retries: -1, DeadLetterTopic: output, Concurrency: 8, Order: rcworker.Unordered}, opts...)
 		return w.Run, err
 	})
 	for name, versions := range map[string]*kversion.Versions{"transform": kversion.Stable(), "transform of 3.9": kversion.V3_9_0()} {

@@ -44,7 +44,7 @@ func TestEachBadRowCostsAtMostOneCall(t *testing.T) {
 				var calls atomic.Int64
 				handle := withoutBad(names, new(batchLog).handle)
 				m := f.start(rcworker.Config{
-					BatchSize: 5000, BatchWait: time.Second, MixPartitions: true, DeadLetterTopic: deadTopic,
+					BatchSize: 5000, BatchWait: time.Second, MixPartitions: true, Retries: -1, DeadLetterTopic: deadTopic,
 					HandleBatch: func(ctx context.Context, records []*kgo.Record) error {
 						calls.Add(1)
 						return handle(ctx, records)
@@ -144,7 +144,7 @@ func TestStopDoesNotWaitForAllBadRecordsOfABatch(t *testing.T) {
 		f.Produce(t, topic, 0, keyedRecords(5000, 5, "x"))
 		handle := withoutBad(1, new(batchLog).handle)
 		m := f.start(rcworker.Config{
-			BatchSize: 5000, BatchWait: time.Second, DeadLetterTopic: deadTopic, StuckAfter: time.Second,
+			BatchSize: 5000, BatchWait: time.Second, Retries: -1, DeadLetterTopic: deadTopic, StuckAfter: time.Second,
 			HandleBatch: func(ctx context.Context, records []*kgo.Record) error {
 				return errors.Join(work(ctx, 200*time.Millisecond), handle(ctx, records))
 			},

@@ -121,7 +121,7 @@ func TestRunOutlastsALongOutageBehindAProxy(t *testing.T) {
 		return errors.Join(work(ctx, time.Second), failAt("x")(ctx, r))
 	}
 	for name, cfg := range map[string]rcworker.Config{
-		"dead letters": {Handle: slowFailure, DeadLetterTopic: outputTopic},
+		"dead letters": {Handle: slowFailure, Retries: -1, DeadLetterTopic: outputTopic},
 		"transform":    {Transform: copyAfter(slowAt("x", time.Second))},
 	} {
 		for i, outage := range proxyOutages {

@@ -110,8 +110,11 @@ type Config struct {
 	//     turn the option on again.
 	IsolateKeys bool
 
-	// Retries is how often a failed handler is called again, unless its error is [Permanent]. The default
-	// is 0; math.MaxInt outlasts any outage. The records that Order puts after the failed one wait meanwhile.
+	// Retries is how often a failed handler is called again, unless its error is [Permanent]. math.MaxInt
+	// outlasts any outage, and a negative value means none. The records that Order puts after the failed one wait meanwhile.
+	//
+	// The default is none, so the first error stops Run. With DeadLetterTopic or OnFailure there is no default, and
+	// [New] rejects 0: without retries, a short outage gives up thousands of good records.
 	//
 	// While most attempts of a partition fail, it retries only as many records as its share of Concurrency,
 	// and tries one other each second. It is back at full speed within a second of a success, although each record
@@ -134,11 +137,11 @@ type Config struct {
 	//
 	// Run stops if the topic does not exist or rejects a record. If records fit it only when compressed, set
 	// kgo.ProducerBatchCompression to their codec. The worker must not consume the topic.
-	// It cannot be combined with OnFailure.
+	// It requires Retries, and cannot be combined with OnFailure.
 	DeadLetterTopic string
 	// OnFailure is called in place of a further retry, with the handler's context. If it returns nil,
 	// for example after it has stored all of the records elsewhere, they are finished. Otherwise, and by
-	// default, Run stops.
+	// default, Run stops. It requires Retries.
 	OnFailure func(context.Context, *HandlerError) error
 
 	// DrainTimeout is how long handlers may take to finish a partition at a rebalance or a stop. Their
@@ -240,8 +243,11 @@ func (c *Config) validate(drainLimit time.Duration) error {
 		return errors.New("IsolateKeys cannot be combined with Key: a changed function would hide unfinished records")
 	case c.DeadLetterTopic != "" && c.OnFailure != nil:
 		return errors.New("set either DeadLetterTopic or OnFailure")
-	case c.Retries < 0:
-		return fmt.Errorf("negative Retries %d; use math.MaxInt for no limit", c.Retries)
+	case c.givesUp() && c.Retries == 0:
+		// No default would suit all: without retries an outage gives up good records, and with them bad records that
+		// are not Permanent slow their partitions.
+		return errors.New("with DeadLetterTopic or OnFailure, set Retries: math.MaxInt to outlast an outage, with a handler that returns " +
+			"rcworker.Permanent for a bad record; or -1 to give up a record at its first error, even in an outage")
 	case c.DrainTimeout < 0 || c.DrainTimeout >= drainLimit:
 		return fmt.Errorf("DrainTimeout %v must be positive, and shorter than kgo.RebalanceTimeout and MaxPollInterval (%v)", c.DrainTimeout, drainLimit)
 	case c.StuckAfter != 0 && c.StuckAfter < minStuckAfter:

@@ -130,7 +130,7 @@ func TestHalvingFindsTheBadRecordsOfABatch(t *testing.T) {
 		retries  int
 		maxCalls int32
 	}{
-		"no retries": {errHandler, rcworker.ByKey, 0, 33},
+		"no retries": {errHandler, rcworker.ByKey, -1, 33},
 		"retries":    {errHandler, rcworker.ByKey, 3, 33 + 4*3},
 		"unordered":  {errHandler, rcworker.Unordered, 3, 33 + 4*3},
 		"permanent":  {fmt.Errorf("row: %w", rcworker.Permanent(errHandler)), rcworker.ByKey, math.MaxInt, 33},
@@ -154,7 +154,7 @@ func TestHalvingFindsTheBadRecordsOfABatch(t *testing.T) {
 }
 
 func TestHalvingDoesNotMultiplyTheCallsInAnOutage(t *testing.T) {
-	for retries, maxCalls := range map[int]int32{0: 250, 3: 65} { // healthy: 1,000; retries of whole batches: 54
+	for retries, maxCalls := range map[int]int32{-1: 250, 3: 65} { // healthy: 1,000; retries of whole batches: 54
 		t.Run(fmt.Sprint(retries, " retries"), func(t *testing.T) {
 			withDeadLetters(t, func(t *testing.T, f *fixture) {
 				f.produce(0, strings.Repeat("x", 5000))
@@ -235,7 +235,7 @@ func TestUnusableDeadLetterTopicStopsRun(t *testing.T) {
 				if test.keys != "" {
 					f.produce(0, test.keys)
 				}
-				m := f.start(rcworker.Config{Handle: failAt("x"), DeadLetterTopic: deadTopic})
+				m := f.start(rcworker.Config{Handle: failAt("x"), Retries: -1, DeadLetterTopic: deadTopic})
 				test.prepare(f, m)
 				require.ErrorContains(t, m.wait(), test.want)
 				require.LessOrEqual(t, f.committed(0), int64(0))
@@ -247,7 +247,7 @@ func TestUnusableDeadLetterTopicStopsRun(t *testing.T) {
 func TestStopKeepsItsDeadlineWhileADeadLetterIsInFlight(t *testing.T) {
 	withDeadLetters(t, func(t *testing.T, f *fixture) {
 		f.produce(0, "xx")
-		m := f.start(rcworker.Config{DeadLetterTopic: deadTopic, Handle: func(ctx context.Context, r *kgo.Record) error {
+		m := f.start(rcworker.Config{Retries: -1, DeadLetterTopic: deadTopic, Handle: func(ctx context.Context, r *kgo.Record) error {
 			return errors.Join(work(ctx, time.Duration(r.Offset)*5*time.Second), errHandler)
 		}})
 		f.await("a dead letter", func() bool { return m.Stats().DeadLettered == 1 })
@@ -290,6 +290,7 @@ func testLargeDeadLetters(t *testing.T, cfg rcworker.Config, opts ...kgo.Opt) {
 	f := &fixture{c, t}
 	cfg.Concurrency = 8
 	cfg.Order = rcworker.Unordered
+	cfg.Retries = -1
 	cfg.DeadLetterTopic = dead
 	m := f.start(cfg, append(opts, kgo.ConsumeTopics(input), kgo.ConsumerGroup(input))...)
 	require.ErrorIs(t, m.wait(), kerr.MessageTooLarge)
@@ -327,6 +328,7 @@ func TestManyDeadLettersFormNoOversizedBatch(t *testing.T) {
 				}
 				cfg.Concurrency = 256
 				cfg.Order = rcworker.Unordered
+				cfg.Retries = -1
 				cfg.DeadLetterTopic = deadTopic
 				start := f.start
 				if cfg.Transform != nil {
@@ -349,7 +351,7 @@ func TestRealDeadLettersFollowARecreatedTopic(t *testing.T) {
 	kafkatest.EachVirtual(t, kafkatest.Config{}, func(t *testing.T, c *kafkatest.Cluster) {
 		f := &fixture{c, t}
 		in, dead := c.Topic(t, kafkatest.TopicConfig{}), c.Topic(t, kafkatest.TopicConfig{Partitions: 3})
-		m := f.start(rcworker.Config{Handle: rejectAll, Concurrency: 8, DeadLetterTopic: dead}, kgo.ConsumeTopics(in), kgo.ConsumerGroup(in))
+		m := f.start(rcworker.Config{Handle: rejectAll, Concurrency: 8, Retries: -1, DeadLetterTopic: dead}, kgo.ConsumeTopics(in), kgo.ConsumerGroup(in))
 		c.Produce(t, in, 0, batchOf("abcde"))
 		f.await("the first letters", func() bool { return m.Stats().DeadLettered == 5 })
 
@@ -369,7 +371,7 @@ func TestRealDeadLettersFollowARecreatedTopic(t *testing.T) {
 func TestNoDeadLetterIsDiscardedAsADuplicate(t *testing.T) {
 	withDeadLetters(t, func(t *testing.T, f *fixture) {
 		f.produce(0, "abcde")
-		m := f.start(rcworker.Config{Handle: rejectAll, DeadLetterTopic: deadTopic})
+		m := f.start(rcworker.Config{Handle: rejectAll, Retries: -1, DeadLetterTopic: deadTopic})
 		f.awaitCommit(0, 5)
 		forged, err := kmsg.NewPtrMetadataRequest().RequestWith(t.Context(), f.Client(t))
 		require.NoError(t, err)

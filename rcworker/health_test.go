@@ -53,7 +53,7 @@ func TestHealthzNamesStuckHandlers(t *testing.T) {
 func TestHealthzReportsAnOutageUntilItEnds(t *testing.T) {
 	for name, cfg := range map[string]rcworker.Config{
 		"one handler": {Retries: math.MaxInt},
-		"no retries":  {Concurrency: 4, OnFailure: acceptAll},
+		"no retries":  {Concurrency: 4, Retries: -1, OnFailure: acceptAll},
 		"retries":     {Concurrency: 4, Retries: math.MaxInt},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -161,7 +161,7 @@ func TestUnreachableClusterIsAWarning(t *testing.T) {
 			log := defaultLog(t)
 			bubble.Test(t, func(t *testing.T) {
 				defer time.Sleep(time.Hour)
-				w, err := rcworker.New(rcworker.Config{Handle: failAt(""), DeadLetterTopic: deadTopic}, kgo.Dialer(dial), kgo.ConsumerGroup(group), kgo.ConsumeTopics(topic))
+				w, err := rcworker.New(rcworker.Config{Handle: failAt(""), Retries: -1, DeadLetterTopic: deadTopic}, kgo.Dialer(dial), kgo.ConsumerGroup(group), kgo.ConsumeTopics(topic))
 				require.NoError(t, err)
 				ctx, stop := context.WithTimeout(t.Context(), 9*time.Second)
 				defer stop()

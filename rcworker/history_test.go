@@ -343,7 +343,7 @@ func (h *history) startMember(transactionalID string) *historyMember {
 	}
 	cfg.Retries = math.MaxInt
 	if cfg.DeadLetterTopic != "" {
-		cfg.Retries = oneOf(h.r, 0, 2, math.MaxInt)
+		cfg.Retries = oneOf(h.r, -1, 2, math.MaxInt)
 	}
 	if !h.clean {
 		cfg.Retries = oneOf(h.r, 1, 5)

@@ -84,7 +84,7 @@ func (f *loginFixture) reject(n int64, nodes ...int32) (end func()) {
 var copyingServices = map[string]func(*loginFixture) *member{
 	"dead letters": func(f *loginFixture) *member {
 		giveUp := func(context.Context, *kgo.Record) error { return rcworker.Permanent(errHandler) }
-		return f.start(rcworker.Config{Handle: giveUp, DeadLetterTopic: outputTopic}, f.login(), kgo.SessionTimeout(45*time.Second))
+		return f.start(rcworker.Config{Handle: giveUp, Retries: -1, DeadLetterTopic: outputTopic}, f.login(), kgo.SessionTimeout(45*time.Second))
 	},
 	"transform": func(f *loginFixture) *member {
 		return f.startTransform(rcworker.Config{Transform: copyAfter(slowAt("", 0))}, f.login(), kgo.SessionTimeout(45*time.Second))
@@ -220,7 +220,7 @@ func TestRejectedLoginOfTheProduceConnectionStopsRun(t *testing.T) {
 	withLogins(t, func(t *testing.T, f *loginFixture) {
 		f.produce(0, "a")
 		f.produce(1, "a")
-		m := f.start(rcworker.Config{DeadLetterTopic: outputTopic, Handle: func(_ context.Context, r *kgo.Record) error {
+		m := f.start(rcworker.Config{Retries: -1, DeadLetterTopic: outputTopic, Handle: func(_ context.Context, r *kgo.Record) error {
 			if r.Offset > 0 {
 				return rcworker.Permanent(errHandler)
 			}

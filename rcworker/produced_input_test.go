@@ -104,7 +104,7 @@ func TestBadRecordsOfAProducedBatch(t *testing.T) {
 	withFixture(t, 1, func(t *testing.T, f *fixture) {
 		inputs, fw := f.writeOld("a", "x", "b", "x"), f.newForwarder()
 		f.start(rcworker.Config{
-			BatchWait: time.Second,
+			BatchWait: time.Second, Retries: -1,
 			HandleBatch: func(ctx context.Context, records []*kgo.Record) error {
 				fw.forward(ctx, records...)
 				return withoutBad(1, new(batchLog).handle)(ctx, records)
@@ -131,7 +131,7 @@ func TestRestOfABatchThatOnFailureHasProduced(t *testing.T) {
 		f.produce(1, "a")
 		fw := f.newForwarder()
 		cfg := rcworker.Config{
-			MixPartitions: true, BatchWait: time.Second,
+			MixPartitions: true, BatchWait: time.Second, Retries: -1,
 			HandleBatch: func(_ context.Context, records []*kgo.Record) error {
 				if len(records) == 2 {
 					return errHandler

@@ -91,7 +91,7 @@ func TestRealReplaySurvivesKills(t *testing.T) {
 
 	var services []*rcworker.Worker // they keep running beside the replays
 	for i, group := range groups {
-		w, err := rcworker.New(rcworker.Config{Concurrency: 512, DeadLetterTopic: dead, Handle: func(_ context.Context, r *kgo.Record) error {
+		w, err := rcworker.New(rcworker.Config{Concurrency: 512, Retries: -1, DeadLetterTopic: dead, Handle: func(_ context.Context, r *kgo.Record) error {
 			if string(r.Value) == fmt.Sprint(i) {
 				return rcworker.Permanent(errHandler)
 			}

@@ -1,6 +1,7 @@
 package rcworker
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -47,8 +48,9 @@ const (
 // order only within a partition of the dead-letter topic. Batches do not wait for BatchWait, and
 // ordered batches and the order ByPartition run one call at a time.
 //
-// A record gets Retries, but at most three. It is then appended again, with its first origin and the new error, and so
-// falls behind later letters of its key. That is no error of Replay; see [ReplayStats.DeadLettered].
+// A record gets Retries, but at most three; unlike New, Replay takes 0 for none. The record is then appended again, with
+// its first origin and the new error, and so falls behind later letters of its key. That is no error of Replay; see
+// [ReplayStats.DeadLettered].
 //
 // Replay creates a client of its own. Hooks that serve only one client, such as kprom's, must be built anew for it.
 //
@@ -83,6 +85,7 @@ func Replay(ctx context.Context, cfg Config, since time.Time, opts ...kgo.Opt) (
 	if err != nil {
 		return ReplayStats{}, err
 	}
+	cfg.Retries = cmp.Or(cfg.Retries, -1) // no choice is needed: a record that fails was a letter before, and stays one
 	if err := errors.Join(checkReplay(&cfg, since, values), cfg.validate(drainLimitOf(values))); err != nil {
 		return ReplayStats{}, fmt.Errorf("rcworker: Replay: %w", err)
 	}

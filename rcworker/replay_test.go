@@ -81,7 +81,7 @@ func TestReplayRestoresARecordAndKeepsItsOrigin(t *testing.T) {
 		f.write(letterOf("shipping", 0, 7))
 		original := &kgo.Record{Topic: topic, Key: []byte("k"), Value: []byte("v"), Timestamp: time.UnixMilli(5000), Headers: letterOf("upstream", 3, 3).Headers}
 		f.write(original)
-		service := f.start(rcworker.Config{Handle: rejectAll, DeadLetterTopic: deadTopic}, kgo.InstanceID("pod-0"))
+		service := f.start(rcworker.Config{Handle: rejectAll, Retries: -1, DeadLetterTopic: deadTopic}, kgo.InstanceID("pod-0"))
 		f.awaitCommit(0, 1)
 
 		describe := func(r *kgo.Record) string {

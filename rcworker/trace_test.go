@@ -55,6 +55,7 @@ func TestOutputsAndDeadLettersContinueTheirInputsTrace(t *testing.T) {
 			withOutput(t, 1, func(t *testing.T, f *fixture) {
 				f.createTopic(deadTopic, 1)
 				f.produce(0, "axb")
+				cfg.Retries = -1
 				cfg.DeadLetterTopic = deadTopic
 				start, want := f.start, ""
 				if cfg.Transform != nil {

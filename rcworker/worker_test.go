@@ -168,7 +168,7 @@ func TestDrainTimeoutCancelsHandlersAndCommitsWhatIsSafe(t *testing.T) {
 			withFixture(t, 1, func(t *testing.T, f *fixture) {
 				f.produce(0, "asb")
 				var j journal
-				m := f.start(rcworker.Config{Concurrency: 4, Handle: j.after(handle), OnFailure: acceptAll})
+				m := f.start(rcworker.Config{Concurrency: 4, Handle: j.after(handle), Retries: -1, OnFailure: acceptAll})
 				f.await("the fast records", func() bool { return len(j.of(0)) == 2 })
 				began := time.Now()
 				err := m.stop()
@@ -479,7 +479,6 @@ func TestNewNamesWhatItRejects(t *testing.T) {
 		"negative BatchBytes":          {rcworker.Config{HandleBatch: batch, BatchBytes: -1}, []kgo.Opt{member}},
 		"Concurrency":                  {rcworker.Config{Handle: handle, Concurrency: -1}, []kgo.Opt{member}},
 		"Order":                        {rcworker.Config{Handle: handle, Order: 9}, []kgo.Opt{member}},
-		"Retries":                      {rcworker.Config{Handle: handle, Retries: -1}, []kgo.Opt{member}},
 		"requires kgo.TransactionalID": {rcworker.Config{Transform: copyAfter(handle)}, []kgo.Opt{member}},
 		"Transform without":            {rcworker.Config{Transform: copyAfter(handle), Handle: handle}, []kgo.Opt{member, kgo.TransactionalID("x")}},
 		"DespiteProduceErrors":         {rcworker.Config{Transform: copyAfter(handle)}, []kgo.Opt{member, kgo.TransactionalID("x"), rcconsumer.CommitDespiteProduceErrors()}},
@@ -493,12 +492,12 @@ func TestNewNamesWhatItRejects(t *testing.T) {
 		"combined with Key":            {rcworker.Config{Handle: handle, IsolateKeys: true, Key: func(*kgo.Record) []byte { return nil }}, []kgo.Opt{member}},
 		"AdjustFetchOffsetsFn":         {rcworker.Config{Handle: handle, IsolateKeys: true}, []kgo.Opt{member, adjust}},
 		"ReadUncommitted":              {rcworker.Config{Handle: handle, IsolateKeys: true}, []kgo.Opt{member, kgo.FetchIsolationLevel(kgo.ReadUncommitted())}},
-		"or OnFailure":                 {rcworker.Config{Handle: handle, DeadLetterTopic: deadTopic, OnFailure: acceptAll}, []kgo.Opt{member}},
-		`Topic "orders"`:               {rcworker.Config{Handle: handle, DeadLetterTopic: topic}, []kgo.Opt{member}},
-		`Topic "orders.dead"`:          {rcworker.Config{Handle: handle, DeadLetterTopic: deadTopic}, []kgo.Opt{member, kgo.ConsumeRegex()}},
-		"NoAck":                        {rcworker.Config{Handle: handle, DeadLetterTopic: deadTopic}, []kgo.Opt{member, kgo.RequiredAcks(kgo.NoAck()), kgo.DisableIdempotentWrite()}},
-		"ManualFlushing":               {rcworker.Config{Handle: handle, DeadLetterTopic: deadTopic}, []kgo.Opt{member, kgo.ManualFlushing()}},
-		"TopicAlways":                  {rcworker.Config{Handle: handle, DeadLetterTopic: deadTopic}, []kgo.Opt{member, kgo.DefaultProduceTopic("x"), kgo.DefaultProduceTopicAlways()}},
+		"either DeadLetterTopic":       {rcworker.Config{Handle: handle, DeadLetterTopic: deadTopic, OnFailure: acceptAll}, []kgo.Opt{member}},
+		`Topic "orders"`:               {rcworker.Config{Handle: handle, Retries: -1, DeadLetterTopic: topic}, []kgo.Opt{member}},
+		`Topic "orders.dead"`:          {rcworker.Config{Handle: handle, Retries: -1, DeadLetterTopic: deadTopic}, []kgo.Opt{member, kgo.ConsumeRegex()}},
+		"NoAck":                        {rcworker.Config{Handle: handle, Retries: -1, DeadLetterTopic: deadTopic}, []kgo.Opt{member, kgo.RequiredAcks(kgo.NoAck()), kgo.DisableIdempotentWrite()}},
+		"ManualFlushing":               {rcworker.Config{Handle: handle, Retries: -1, DeadLetterTopic: deadTopic}, []kgo.Opt{member, kgo.ManualFlushing()}},
+		"TopicAlways":                  {rcworker.Config{Handle: handle, Retries: -1, DeadLetterTopic: deadTopic}, []kgo.Opt{member, kgo.DefaultProduceTopic("x"), kgo.DefaultProduceTopicAlways()}},
 		"StuckAfter":                   {rcworker.Config{Handle: handle, StuckAfter: -1}, []kgo.Opt{member}},
 		"MaxUnfinished":                {rcworker.Config{Handle: handle, MaxUnfinished: rcworker.Limit{Bytes: -1}}, []kgo.Opt{member}},
 	} {

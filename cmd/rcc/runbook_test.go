@@ -211,7 +211,7 @@ func TestRealRunbookCountsAndReplaysTheBadRecordsOfABatch(t *testing.T) {
 	in.produce(0, "a", "bad-id", "bad-sum", "bad-id", "b")
 	dead := in.cluster.Topic(t, kafkatest.TopicConfig{})
 	handle := in.handle
-	cfg := rcworker.Config{DeadLetterTopic: dead, HandleBatch: func(ctx context.Context, records []*kgo.Record) error {
+	cfg := rcworker.Config{Retries: -1, DeadLetterTopic: dead, HandleBatch: func(ctx context.Context, records []*kgo.Record) error {
 		for _, r := range records {
 			if err := handle(ctx, r); err != nil {
 				return rcworker.BadRecords{r: err}
