@@ -66,22 +66,7 @@ func (f *fixture) writeOld(keys ...string) []*kgo.Record {
 }
 
 func TestRetryAndDeadLetterOfAProducedInput(t *testing.T) {
-	type handler = func(context.Context, *kgo.Record) error
-	for name, start := range map[string]func(*fixture, rcworker.Config, handler){
-		"Handle": func(f *fixture, cfg rcworker.Config, handle handler) {
-			cfg.Handle = handle
-			f.start(cfg)
-		},
-		"HandleBatch": func(f *fixture, cfg rcworker.Config, handle handler) {
-			cfg.BatchSize = 1
-			cfg.HandleBatch = func(ctx context.Context, records []*kgo.Record) error { return handle(ctx, records[0]) }
-			f.start(cfg)
-		},
-		"Transform": func(f *fixture, cfg rcworker.Config, handle handler) {
-			cfg.Transform = func(ctx context.Context, r *kgo.Record) ([]*kgo.Record, error) { return nil, handle(ctx, r) }
-			f.startTransform(cfg)
-		},
-	} {
+	for name, start := range singleRecordWays {
 		t.Run(name, func(t *testing.T) {
 			withDeadLetters(t, func(t *testing.T, f *fixture) {
 				input, fw := f.writeOld("x")[0], f.newForwarder()

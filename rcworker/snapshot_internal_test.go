@@ -1,0 +1,31 @@
+package rcworker
+
+import (
+	"context"
+	"math"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"example.com/readcommitted/rcworker/internal/tracker"
+)
+
+func TestBytesAreCopiedOnlyIfTheyCanBeNeeded(t *testing.T) {
+	accept := func(context.Context, *HandlerError) error { return nil }
+	for name, test := range map[string]struct {
+		cfg    Config
+		copies bool
+	}{
+		"default":      {Config{}, false},
+		"no retries":   {Config{Retries: -1, IsolateKeys: true}, false},
+		"retries":      {Config{Retries: 1}, true},
+		"the sink":     {Config{Retries: math.MaxInt, OnFailure: accept, NoInPlaceEdits: true}, false},
+		"replay's own": {(&letterHandler{cfg: Config{Retries: 1, DeadLetterTopic: "dead"}}).workerConfig(), false},
+	} {
+		r := &kgo.Record{Value: []byte("value")}
+		s := snapshot{copiesBytes: test.cfg.needsCopies()}
+		s.take([]*tracker.Job{{Records: []*kgo.Record{r}}})
+		require.Equal(t, test.copies, &s.records[0].Value[0] != &r.Value[0], name)
+	}
+}
