@@ -22,14 +22,13 @@ func TestRecipesOutlastALostResponseAndARestartBeforeTheFirstCommit(t *testing.T
 		return func(ctx context.Context, r *kgo.Record) error {
 			ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 			defer cancel()
-			return s.Post(ctx, r)
+			return s.insertOne(ctx, r)
 		}
 	}
-	for name, recipe := range map[string]func(*muteStore) (rcworker.Config, []kgo.Opt){
-		"bulk":    func(s *muteStore) (rcworker.Config, []kgo.Opt) { return InBulk(s.insert), nil },
-		"ledgers": func(s *muteStore) (rcworker.Config, []kgo.Opt) { return WithLedgers(func() Ledger { return s }) },
-		"due time and age": func(s *muteStore) (rcworker.Config, []kgo.Opt) {
-			return WhenDue(time.Second, GiveUpAfter(time.Hour, withTimeout(s))), nil
+	for name, recipe := range map[string]func(*muteStore) rcworker.Config{
+		"bulk": func(s *muteStore) rcworker.Config { return InBulk(s.insert) },
+		"due time and age": func(s *muteStore) rcworker.Config {
+			return WhenDue(time.Second, GiveUpAfter(time.Hour, withTimeout(s)))
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -37,10 +36,10 @@ func TestRecipesOutlastALostResponseAndARestartBeforeTheFirstCommit(t *testing.T
 			kafkatest.EachVirtual(t, kafkatest.Config{}, func(t *testing.T, c *kafkatest.Cluster) {
 				f, input, dead := &fixture{c, t}, c.Topic(t, kafkatest.TopicConfig{}), c.Topic(t, kafkatest.TopicConfig{})
 				start := func(s *muteStore) *member {
-					cfg, opts := recipe(s)
+					cfg := recipe(s)
 					cfg.DeadLetterTopic = dead
 					cfg.DrainTimeout = time.Second
-					return f.start(cfg, append(opts, kgo.ConsumeTopics(input), kgo.ConsumerGroup(input), kgo.ConsumeStartOffset(kgo.NewOffset().AtEnd()))...)
+					return f.start(cfg, kgo.ConsumeTopics(input), kgo.ConsumerGroup(input), kgo.ConsumeStartOffset(kgo.NewOffset().AtEnd()))
 				}
 				c.Produce(t, input, 0, kafkatest.Values(`{"ID": 1}`))
 				var before, after muteStore
@@ -74,7 +73,7 @@ func (s *muteStore) insert(ctx context.Context, rows []Invoice) error {
 	return nil
 }
 
-func (s *muteStore) Post(ctx context.Context, r *kgo.Record) error {
+func (s *muteStore) insertOne(ctx context.Context, r *kgo.Record) error {
 	var row Invoice
 	if err := json.Unmarshal(r.Value, &row); err != nil {
 		return err
