@@ -24,8 +24,9 @@ type Config struct {
 	// outlasts Run's, and ends after DrainTimeout or when the partition is lost. An error after that
 	// leaves the record to the next owner, without a retry, a dead letter or OnFailure.
 	//
-	// The handler may pass its record to ProduceSync, which rewrites it. A retry and OnFailure get a new record
-	// with the key, value and headers that the handler has left, and all other fields as they were polled.
+	// The handler may change its record, also in place, or pass it to ProduceSync. A retry, OnFailure and a dead
+	// letter get the record as it was polled. Only a call's changes to the headers last, and only if that call has
+	// left the key and the value unchanged.
 	Handle func(context.Context, *kgo.Record) error
 	// HandleBatch is like Handle for up to BatchSize consecutive records of one partition, which succeed
 	// or fail together. By default it does not wait for a batch to fill. Its context has no record's values.
@@ -61,6 +62,11 @@ type Config struct {
 	// Such a batch succeeds, fails and is retried as a whole. Its context ends with that of any of its
 	// partitions. After an error, the handler then gets the other records again, without using up a retry.
 	MixPartitions bool
+	// NoInPlaceEdits promises that neither the handler nor OnFailure overwrites the bytes of a key, a value or a
+	// header, or recycles a record that then fails. They may still assign other slices. The worker then saves the
+	// copy of those bytes that it makes before each call if the record can be needed again: with retries,
+	// DeadLetterTopic, OnFailure, MixPartitions or Transform. The default is false.
+	NoInPlaceEdits bool
 
 	// Concurrency is the most handlers that run at once. The default is 1, which handles each partition
 	// in offset order. If handlers compute rather than wait, use the number of cores: more would only delay
@@ -104,8 +110,11 @@ type Config struct {
 	//     turn the option on again.
 	IsolateKeys bool
 
-	// Retries is how often a failed handler is called again, unless its error is [Permanent]. The default
-	// is 0; math.MaxInt outlasts any outage. The records that Order puts after the failed one wait meanwhile.
+	// Retries is how often a failed handler is called again, unless its error is [Permanent]. math.MaxInt
+	// outlasts any outage, and a negative value means none. The records that Order puts after the failed one wait meanwhile.
+	//
+	// The default is none, so the first error stops Run. With DeadLetterTopic or OnFailure there is no default, and
+	// [New] rejects 0: without retries, a short outage gives up thousands of good records.
 	//
 	// While most attempts of a partition fail, it retries only as many records as its share of Concurrency,
 	// and tries one other each second. It is back at full speed within a second of a success, although each record
@@ -117,8 +126,9 @@ type Config struct {
 	// Backoff returns the least delay after a record's nth failure. The default doubles from 100 ms to 10 s,
 	// and adds up to a tenth at random.
 	Backoff func(n int) time.Duration
-	// DeadLetterTopic receives a record after its last attempt, which finishes it. The record keeps its key,
-	// value and headers, as the handler has left them, and gets the headers that begin with [HeaderTopic].
+	// DeadLetterTopic receives a record after its last attempt, which finishes it. The letter has the polled
+	// key and value, the record's headers, and those that begin with [HeaderTopic]. To redact it, assign a new
+	// value in a kgo.HookProduceRecordBuffered. [Replay] then gets that value.
 	//
 	// Without [BadRecords], a failed batch is halved until its bad records are alone, so the handler gets the
 	// others again. Each half has one attempt, and a single record has Retries. A half waits for Backoff(1),
@@ -127,11 +137,11 @@ type Config struct {
 	//
 	// Run stops if the topic does not exist or rejects a record. If records fit it only when compressed, set
 	// kgo.ProducerBatchCompression to their codec. The worker must not consume the topic.
-	// It cannot be combined with OnFailure.
+	// It requires Retries, and cannot be combined with OnFailure.
 	DeadLetterTopic string
 	// OnFailure is called in place of a further retry, with the handler's context. If it returns nil,
 	// for example after it has stored all of the records elsewhere, they are finished. Otherwise, and by
-	// default, Run stops.
+	// default, Run stops. It requires Retries.
 	OnFailure func(context.Context, *HandlerError) error
 
 	// DrainTimeout is how long handlers may take to finish a partition at a rebalance or a stop. Their
@@ -200,6 +210,9 @@ func defaultBackoff(n int) time.Duration {
 	return d + rand.N(d/10)
 }
 
+// givesUp reports whether the worker goes on after a record's last attempt.
+func (c *Config) givesUp() bool { return c.DeadLetterTopic != "" || c.OnFailure != nil }
+
 func (c *Config) validate(drainLimit time.Duration) error {
 	switch {
 	case c.Transform != nil && (c.Handle != nil || c.HandleBatch != nil):
@@ -230,8 +243,11 @@ func (c *Config) validate(drainLimit time.Duration) error {
 		return errors.New("IsolateKeys cannot be combined with Key: a changed function would hide unfinished records")
 	case c.DeadLetterTopic != "" && c.OnFailure != nil:
 		return errors.New("set either DeadLetterTopic or OnFailure")
-	case c.Retries < 0:
-		return fmt.Errorf("negative Retries %d; use math.MaxInt for no limit", c.Retries)
+	case c.givesUp() && c.Retries == 0:
+		// No default would suit all: without retries an outage gives up good records, and with them bad records that
+		// are not Permanent slow their partitions.
+		return errors.New("with DeadLetterTopic or OnFailure, set Retries: math.MaxInt to outlast an outage, with a handler that returns " +
+			"rcworker.Permanent for a bad record; or -1 to give up a record at its first error, even in an outage")
 	case c.DrainTimeout < 0 || c.DrainTimeout >= drainLimit:
 		return fmt.Errorf("DrainTimeout %v must be positive, and shorter than kgo.RebalanceTimeout and MaxPollInterval (%v)", c.DrainTimeout, drainLimit)
 	case c.StuckAfter != 0 && c.StuckAfter < minStuckAfter:
