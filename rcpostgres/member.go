@@ -88,7 +88,6 @@ func (m *member) run(ctx context.Context) error {
 	w, err := rcworker.New(rcworker.Config{
 		HandleBatch: m.write, OnFailure: acceptStored, Retries: math.MaxInt,
 		BatchSize: m.batchSize, BatchBytes: batchBytes, Order: rcworker.ByPartition, Concurrency: m.concurrency,
-		NoInPlaceEdits: true, // Apply must promise that anyway, since write repeats it within one call
 	}, slices.Concat(m.opts, m.options(ctx))...)
 	if err != nil {
 		return err

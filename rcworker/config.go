@@ -62,11 +62,6 @@ type Config struct {
 	// Such a batch succeeds, fails and is retried as a whole. Its context ends with that of any of its
 	// partitions. After an error, the handler then gets the other records again, without using up a retry.
 	MixPartitions bool
-	// NoInPlaceEdits promises that neither the handler nor OnFailure overwrites the bytes of a key, a value or a
-	// header, or recycles a record that then fails. They may still assign other slices. The worker then saves the
-	// copy of those bytes that it makes before each call if the record can be needed again: with retries,
-	// DeadLetterTopic, OnFailure, MixPartitions or Transform. The default is false.
-	NoInPlaceEdits bool
 
 	// Concurrency is the most handlers that run at once. The default is 1, which handles each partition
 	// in offset order. If handlers compute rather than wait, use the number of cores: more would only delay

@@ -102,16 +102,15 @@ func (l *contentLog) failAfter(edit func(*kgo.Record)) handler {
 
 func TestEditsReachNoRetryAndNoLetter(t *testing.T) {
 	for name, test := range map[string]struct {
-		value          []byte
-		edit           func(*kgo.Record)
-		noInPlaceEdits bool
+		value []byte
+		edit  func(*kgo.Record)
 	}{
 		"assigned":  {value: []byte("ABCDEF"), edit: func(r *kgo.Record) { r.Value = r.Value[2:] }},
 		"in place":  {value: []byte("ABCDEF"), edit: overwrite},
 		"key":       {value: []byte("ABCDEF"), edit: func(r *kgo.Record) { clear(r.Key); r.Headers = nil }},
 		"tombstone": {edit: func(r *kgo.Record) { r.Value = []byte{}; r.Headers = nil }},
 		"empty":     {value: []byte{}, edit: func(r *kgo.Record) { r.Value = nil; r.Headers = nil }},
-		"assigned without a copy": {value: []byte("ABCDEF"), noInPlaceEdits: true, edit: func(r *kgo.Record) {
+		"with its header": {value: []byte("ABCDEF"), edit: func(r *kgo.Record) {
 			r.Value = bytes.ToLower(r.Value)
 			r.Headers[0].Value = []byte("lower")
 		}},
@@ -122,7 +121,7 @@ func TestEditsReachNoRetryAndNoLetter(t *testing.T) {
 					want := contentOf(encodedInput("key", test.value))
 					f.write(encodedInput("key", test.value))
 					var calls contentLog
-					start(f, rcworker.Config{Retries: 2, DeadLetterTopic: deadTopic, NoInPlaceEdits: test.noInPlaceEdits}, calls.failAfter(test.edit))
+					start(f, rcworker.Config{Retries: 2, DeadLetterTopic: deadTopic}, calls.failAfter(test.edit))
 					f.awaitCommit(0, 1)
 					require.Equal(t, []string{want, want, want}, calls.all())
 					require.Equal(t, want, contentOf(readAll(t, f.Cluster, deadTopic)[0]))

@@ -19,8 +19,8 @@ type HandlerError struct {
 	Partition int32
 	Offset    int64
 
-	// Records has one record, unless it is from HandleBatch. In an error of Run, they may have the handler's
-	// in-place edits; see [Config.NoInPlaceEdits] for when the worker keeps a copy.
+	// Records has one record, unless it is from HandleBatch. Without Retries, those in an error of Run may have
+	// the handler's in-place edits.
 	Records  []*kgo.Record
 	Attempts int
 	Err      error // from the handler, or a [*PanicError]

@@ -57,9 +57,8 @@ func (h *letterHandler) countAppended(letter *deadLetter) {
 func (h *letterHandler) workerConfig() Config {
 	cfg := h.cfg
 	cfg.Retries = min(cfg.Retries, maxReplayRetries)
-	cfg.IsolateKeys = false   // no key fails for long, and the committed offset must show the progress
-	cfg.BatchWait = 0         // no further letter will come
-	cfg.NoInPlaceEdits = true // the service's handler gets copies of the letters
+	cfg.IsolateKeys = false // no key fails for long, and the committed offset must show the progress
+	cfg.BatchWait = 0       // no further letter will come
 	if cfg.Order == ByPartition || (cfg.Order == ByKey && cfg.HandleBatch != nil) {
 		cfg.Concurrency = 1 // the letters of one partition are in any partition of the dead-letter topic
 	}

@@ -26,16 +26,9 @@ type snapshot struct {
 
 // needsCopies reports whether a record can be needed again after the application has overwritten its bytes.
 func (c *Config) needsCopies() bool {
-	switch {
-	case c.NoInPlaceEdits:
-		return false
-	case c.Retries > 0, c.givesUp():
-		return true
-	default:
-		// These two repeat a cancelled call without using a retry: if a batch loses one of its partitions, and if
-		// the log of a transform's input changes. Any other failure stops Run.
-		return c.MixPartitions || c.Transform != nil
-	}
+	// The last two repeat a cancelled call without using a retry: if a batch loses one of its partitions, and if the log
+	// of a transform's input changes. Any other failure stops Run.
+	return c.Retries > 0 || c.givesUp() || c.MixPartitions || c.Transform != nil
 }
 
 // byteBuffers has a pool for each power of two. With one pool, or a buffer for each goroutine, rare large records

@@ -20,7 +20,6 @@ func TestBytesAreCopiedOnlyIfTheyCanBeNeeded(t *testing.T) {
 		"default":      {Config{}, false},
 		"no retries":   {Config{Retries: -1, IsolateKeys: true}, false},
 		"retries":      {Config{Retries: 1}, true},
-		"the sink":     {Config{Retries: math.MaxInt, OnFailure: accept, NoInPlaceEdits: true}, false},
 		"replay's own": {(&letterHandler{cfg: Config{Retries: 1, DeadLetterTopic: "dead"}}).workerConfig(), false},
 	} {
 		r := &kgo.Record{Value: []byte("value")}
