@@ -1,8 +1,6 @@
 package rcworker
 
 import (
-	"context"
-	"math"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -12,7 +10,6 @@ import (
 )
 
 func TestBytesAreCopiedOnlyIfTheyCanBeNeeded(t *testing.T) {
-	accept := func(context.Context, *HandlerError) error { return nil }
 	for name, test := range map[string]struct {
 		cfg    Config
 		copies bool
