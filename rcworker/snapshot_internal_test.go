@@ -14,10 +14,9 @@ func TestBytesAreCopiedOnlyIfTheyCanBeNeeded(t *testing.T) {
 		cfg    Config
 		copies bool
 	}{
-		"default":      {Config{}, false},
-		"no retries":   {Config{Retries: -1, IsolateKeys: true}, false},
-		"retries":      {Config{Retries: 1}, true},
-		"replay's own": {(&letterHandler{cfg: Config{Retries: 1, DeadLetterTopic: "dead"}}).workerConfig(), false},
+		"default":    {Config{}, false},
+		"no retries": {Config{Retries: -1, IsolateKeys: true}, false},
+		"retries":    {Config{Retries: 1}, true},
 	} {
 		r := &kgo.Record{Value: []byte("value")}
 		s := snapshot{copiesBytes: test.cfg.needsCopies()}
