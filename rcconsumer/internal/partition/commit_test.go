@@ -189,11 +189,8 @@ func TestFirstCommitOverAbortedDataNeedsCommitStart(t *testing.T) {
 }
 
 func TestOnlyAMovingStartWithoutACommitIsCommitted(t *testing.T) {
-	for name, test := range map[string]struct {
-		commitsStart     bool
-		start, committed int64
-	}{"without the option": {false, kgoopt.AtEnd, -1}, "the log start": {true, kgoopt.AtStart, -1}, "a commit": {true, kgoopt.AtEnd, 0}} {
-		f := newAssignment(t, Config{CommitsStart: test.commitsStart})
+	for name, test := range map[string]struct{ start, committed int64 }{"the log start": {kgoopt.AtStart, -1}, "a commit": {kgoopt.AtEnd, 0}} {
+		f := newAssignment(t, Config{CommitsStart: true})
 		f.p.Initialize(kgoopt.Offset{At: test.start}, GroupCommit{At: at(test.committed)}, false)
 		require.Equal(t, Events{Moved: true, FetchNow: true}, f.eventsOf(func() { f.list(5, 9, 9) }), name)
 		require.EqualValues(t, noCommit, f.selected(SelectStart), name)

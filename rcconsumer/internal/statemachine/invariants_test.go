@@ -77,8 +77,10 @@ func (m *smMachine) checkAnomalies() {
 }
 
 func (m *smMachine) checkCommits() {
+	mode := m.config.commitMode
+	commitsStart := mode == smAuto || mode == smGreedy || mode == smMarks || (m.hasCommitted && m.config.start == smAtEnd)
 	for p := range int32(smPartitions) {
-		if committed, limit := m.env.Committed(p), m.log(p).commitLimit(m.config.commitMode); committed > limit {
+		if committed, limit := m.env.Committed(p), m.log(p).commitLimit(commitsStart); committed > limit {
 			m.fail("a commit passed an unacknowledged record", fmt.Sprintf("p%d is committed at %d, the limit is %d", p, committed, limit))
 		}
 	}

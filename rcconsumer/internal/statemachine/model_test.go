@@ -78,8 +78,7 @@ func (l *smLog) nextRecord(from int64) int64 {
 }
 
 // commitLimit is the highest offset that the group may commit.
-func (l *smLog) commitLimit(mode smCommitMode) int64 {
-	commitsStart := mode == smAuto || mode == smGreedy || mode == smMarks
+func (l *smLog) commitLimit(commitsStart bool) int64 {
 	return l.first(0, func(e smEntry) bool { return !e.acknowledged && !e.skipped && (!e.lookedPast || !commitsStart) })
 }
 

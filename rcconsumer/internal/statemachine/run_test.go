@@ -23,6 +23,8 @@ type smMachine struct {
 	settle    func() // waits for background work that needs no time
 	producers [smProducers]*kafkatest.Producer
 	members   []*smMember
+	// hasCommitted is set once the application has asked for a commit. The starts of its other partitions then get one too.
+	hasCommitted bool
 
 	logs        []*[smPartitions]smLog // by incarnation
 	recreations atomic.Int32           // also read by callbacks

@@ -169,6 +169,7 @@ func (m *smMachine) acknowledge(s smStep) {
 
 func (m *smMachine) commitHeld(s smStep) {
 	if c, r := m.member(s), m.pickHeld(s); r != nil {
+		m.hasCommitted = true
 		err := c.CommitRecords(c.Context(), r)
 		m.addTrace(fmt.Sprintf("%s commits p%d:%s: %v", c.name, r.Partition, r.Value, err))
 	}
@@ -183,6 +184,7 @@ func (m *smMachine) acknowledgeByOffset(s smStep) {
 	m.log(r.Partition).acknowledgeReturned(r.Offset) // in a new topic too, if that explains the offset
 	offsets := map[string]map[int32]kgo.EpochOffset{rctest.Topic: {r.Partition: {Epoch: r.LeaderEpoch, Offset: r.Offset + 1}}}
 	rebuilt := &kgo.Record{Topic: strings.Clone(rctest.Topic), Partition: r.Partition, Offset: r.Offset, LeaderEpoch: r.LeaderEpoch}
+	m.hasCommitted = true
 	var how string
 	switch byRecord, marks := s.partition == 0, m.config.commitMode == smMarks && s.n%3 > 0; {
 	case marks && byRecord:
@@ -208,6 +210,7 @@ func (m *smMachine) commitAll(s smStep) {
 		return
 	}
 	m.acknowledgeRecords(c.held...)
+	m.hasCommitted = true
 	m.addTrace(fmt.Sprintf("%s commits all: %v", c.name, c.CommitUncommittedOffsets(c.Context())))
 	m.applyAssignments(c, true)
 	for p := range int32(smPartitions) {
