@@ -225,6 +225,9 @@ func (cr *commitRequest) preCommit(ctx context.Context, req *kmsg.OffsetCommitRe
 		}
 	}
 	cr.addFirstCounts(req)
+	if !cr.renews {
+		eachHook(cr.committer.c.cfg.hooks, func(h HookCommitRequest) { h.OnCommitRequest(req) })
+	}
 	for k, rp := range offsetsIn(req) {
 		cr.offsets.recordSent(k, rp.Offset)
 	}

@@ -13,8 +13,8 @@ import (
 type catalog struct {
 	readAt    time.Time // by the server's clock
 	relations map[oid]definition
-	// newestFunction stands for all parameter types, because only a new function can have others.
-	newestFunction oid
+	// functions is the sum of their OIDs. It stands for all parameter types, because only a new function can have others.
+	functions int64
 	// laterSessions has the PIDs of the sessions that are known to have begun after readAt.
 	laterSessions *sync.Map
 }
@@ -33,9 +33,9 @@ type definition struct {
 
 // reading is the result of either statement.
 type reading struct {
-	At             time.Time `json:"at"`
-	NewestFunction oid       `json:"function"`
-	Relations      []struct {
+	At        time.Time `json:"at"`
+	Functions int64     `json:"functions"`
+	Relations []struct {
 		definition
 		OID oid `json:"oid"`
 		// Own is set if this transaction has created the relation.
@@ -50,16 +50,20 @@ const (
 	// may be new in each transaction. One that is LIKE another table locks that too.
 	isLasting = `c.relkind IN ('r', 'p', 'v', 'm', 'f', 'c') AND c.relpersistence <> 't'`
 	// hashOf has the current name, which the transaction's snapshot may not show.
-	hashOf         = `hashtext((pg_identify_object('pg_class'::regclass, c.oid, 0)).identity) + sum_of_columns`
-	newestFunction = `(SELECT max(oid)::bigint FROM pg_proc WHERE pronamespace <> pg_my_temp_schema() AND NOT pg_is_other_temp_schema(pronamespace))`
-	columnsOf      = `SELECT sum(hashtext(concat_ws(' ', attnum, attname, atttypid, atttypmod))) AS sum_of_columns`
+	hashOf = `hashtext((pg_identify_object('pg_class'::regclass, c.oid, 0)).identity) + sum_of_columns`
+	// sumOfFunctions does not go by the highest OID, because that counter can wrap. Above read committed, the snapshot can
+	// have a function that was replaced since. Only a lookup such as that of a privilege shows that it is gone.
+	sumOfFunctions = `(SELECT coalesce(sum(oid::bigint), 0)::bigint FROM pg_proc WHERE oid` + userObject + `
+		AND (current_setting('transaction_isolation') = 'read committed' OR has_function_privilege(oid, 'EXECUTE') IS NOT NULL)
+		AND pronamespace <> pg_my_temp_schema() AND NOT pg_is_other_temp_schema(pronamespace))`
+	columnsOf = `SELECT sum(hashtext(concat_ws(' ', attnum, attname, atttypid, atttypmod))) AS sum_of_columns`
 )
 
 // catalogStatement omits partitions, which have the types of their root. It adds enums, domains and ranges, because
 // a statement that casts to one fails once that is recreated. It adds the roles' settings under the OID 0, because only
 // a new session gets a new search_path.
 const catalogStatement = `SELECT json_build_object('at', clock_timestamp(),
-	'function', ` + newestFunction + `,
+	'functions', ` + sumOfFunctions + `,
 	'relations', (SELECT json_agg(r) FROM (
 		SELECT c.oid::bigint, ` + hashOf + ` AS hash
 		FROM pg_class c, LATERAL (` + columnsOf + ` FROM pg_attribute WHERE attrelid = c.oid AND attnum > 0) a
@@ -71,7 +75,7 @@ const catalogStatement = `SELECT json_build_object('at', clock_timestamp(),
 // matter. A locked relation has no row if this transaction has dropped it, or if it is newer than the snapshot. It has no
 // parameter, or the server would plan it anew each time.
 const lockedStatement = `SELECT json_build_object('at', clock_timestamp(),
-	'function', ` + newestFunction + `,
+	'functions', ` + sumOfFunctions + `,
 	'relations', (SELECT json_agg(r) FROM (
 		SELECT l.oid::bigint, ` + hashOf + ` AS hash, l.exclusive AND a.recent IS NOT FALSE AS own,
 			CASE WHEN current_setting('transaction_isolation') <> 'read committed' THEN a.replacers END AS replacers
@@ -88,7 +92,7 @@ func queryCatalog(ctx context.Context, tx transaction) (*catalog, error) {
 	if err != nil {
 		return nil, err
 	}
-	c := &catalog{readAt: all.At, relations: make(map[oid]definition), newestFunction: all.NewestFunction, laterSessions: new(sync.Map)}
+	c := &catalog{readAt: all.At, relations: make(map[oid]definition), functions: all.Functions, laterSessions: new(sync.Map)}
 	for _, r := range all.Relations {
 		c.relations[r.OID] = r.definition
 	}
@@ -110,16 +114,16 @@ func (c *catalog) updatedBy(locked reading) *catalog {
 			changes[r.OID] = r.definition
 		}
 	}
-	if len(changes) == 0 && locked.NewestFunction <= c.newestFunction {
+	if len(changes) == 0 && locked.Functions == c.functions {
 		return nil
 	}
-	next := &catalog{readAt: locked.At, relations: maps.Clone(c.relations), newestFunction: max(c.newestFunction, locked.NewestFunction), laterSessions: new(sync.Map)}
+	next := &catalog{readAt: locked.At, relations: maps.Clone(c.relations), functions: locked.Functions, laterSessions: new(sync.Map)}
 	maps.Copy(next.relations, changes)
 	return next
 }
 
 func (c *catalog) hasTypesOf(other *catalog) bool {
-	return c.newestFunction == other.newestFunction && maps.EqualFunc(c.relations, other.relations, func(a, b definition) bool { return a.Hash == b.Hash })
+	return c.functions == other.functions && maps.EqualFunc(c.relations, other.relations, func(a, b definition) bool { return a.Hash == b.Hash })
 }
 
 // notAfter returns a copy whose time is not after now. If the clock has gone back, as at a failover, every new

@@ -106,7 +106,8 @@ func (w *batchWrite) loadCatalog(ctx context.Context) error {
 }
 
 func (s *Sink) readCatalog(ctx context.Context) (c *catalog, err error) {
-	err = s.transact(ctx, sql.LevelReadCommitted, s.statements.setup, func(ctx context.Context, tx transaction) (err error) {
+	// With thousands of tables, compiling the statement would take as long as running it.
+	err = s.transact(ctx, sql.LevelReadCommitted, s.statements.setup+"; SET LOCAL jit = off", func(ctx context.Context, tx transaction) (err error) {
 		c, err = queryCatalog(ctx, tx)
 		return err
 	})
@@ -182,13 +183,14 @@ func (t *typeCheck) checkSession(ctx context.Context, tx transaction, pid int32)
 	if _, ok := t.catalog.laterSessions.Load(pid); ok {
 		return nil
 	}
-	// After a SET ROLE, the session's start is hidden.
-	const query = `SELECT clock_timestamp(), coalesce((SELECT backend_start FROM pg_stat_get_activity(pg_backend_pid())),
-		(SELECT min(prepare_time) FROM pg_prepared_statements), clock_timestamp())`
-	var now, began time.Time
-	if err := tx.queryRow(ctx, query).Scan(&now, &began); err != nil {
+	// After a SET ROLE, the session's start is hidden. JSON has one format of times, whatever DateStyle says.
+	const query = `SELECT json_build_array(clock_timestamp(), coalesce((SELECT backend_start FROM pg_stat_get_activity(pg_backend_pid())),
+		(SELECT min(prepare_time) FROM pg_prepared_statements), clock_timestamp()))`
+	times, err := scanJSON[[2]time.Time](tx.queryRow(ctx, query))
+	if err != nil {
 		return err
 	}
+	now, began := times[0], times[1]
 	if !began.Before(t.catalog.readAt) {
 		t.catalog.laterSessions.Store(pid, true)
 		return nil
@@ -196,11 +198,20 @@ func (t *typeCheck) checkSession(ctx context.Context, tx transaction, pid int32)
 
 	if slices.Contains(t.oldSessions, pid) {
 		// Another pooler may only roll back, and lend the session again. This is not the first choice, because it logs a FATAL.
-		_ = tx.queryRow(ctx, "SELECT pg_terminate_backend(pg_backend_pid())").Scan(new(bool)) // it fails by ending the session
+		expireSession(ctx, tx)
 	}
 	t.oldSessions = append(t.oldSessions, pid)
 	// Other connections may have learned their types from this session, so they are retired too.
 	return &oldTypesError{reason: oldSession, next: t.catalog.notAfter(now)}
+}
+
+// expireSession lets the server end the session by a timeout. Pgpool-II would take pg_terminate_backend for a shutdown of
+// the server, and fail over. DEALLOCATE ALL would leave the types that functions and temporary tables keep.
+func expireSession(ctx context.Context, tx transaction) {
+	// After a failure, or if the server is slower than this, the session is met again.
+	if _, err := tx.execSimple(ctx, "SELECT set_config('idle_in_transaction_session_timeout', '1', true)"); err == nil {
+		pause(ctx, 20*time.Millisecond)
+	}
 }
 
 // beforeCommit follows a call of Apply or Reject that has succeeded.
@@ -213,7 +224,7 @@ func (t *typeCheck) beforeCommit(ctx context.Context, tx transaction) error {
 	case err == nil:
 		if !t.firstRenewal.IsZero() {
 			// The statements are new, and a stream of other new functions must not undo every retry.
-			locked.NewestFunction = t.catalog.newestFunction
+			locked.Functions = t.catalog.functions
 		}
 		if next := t.catalog.updatedBy(locked); next != nil {
 			return &oldTypesError{reason: schemaChanged, next: next}

@@ -44,6 +44,10 @@ func TestColumnTypes(t *testing.T) {
 			"own commit":          testApplyCommitsItself,
 			"new functions":       testWriteBesideNewFunctions,
 			"concurrent TRUNCATE": testConcurrentTruncateIsNoMigration,
+			"replaced function":   testFunctionIsReplacedDuringAWrite,
+			"wrapped OIDs":        testFunctionIsReplacedAfterTheOIDsHaveWrapped,
+			"DateStyle":           testAnyDateStyle,
+			"closed catalog":      testRoleReadsOnlyTheNamedCatalogs,
 			"clock":               testClockHasGoneBack,
 		} {
 			t.Run(driver+" "+name, func(t *testing.T) { test(t, server, driver) })
@@ -67,6 +71,7 @@ const (
 	intTable    = "CREATE TABLE s.t (v int); "
 	toNumeric   = "ALTER TABLE s.t ALTER v TYPE numeric; "
 	insertValue = "INSERT INTO s.t VALUES ($1)"
+	putFunction = "CREATE FUNCTION s.put(x %s) RETURNS void LANGUAGE plpgsql AS $$ DECLARE y s.t.v%%TYPE := x; BEGIN INSERT INTO s.t VALUES (y); END $$; "
 )
 
 // valueWriter writes one record at a time. Its Apply runs statements, of which those with a parameter get value.
@@ -112,15 +117,14 @@ func (w *valueWriter) put(value float64) {
 }
 
 func testIndirectWrites(t *testing.T, server *servicetest.Postgres, driver string) {
-	const function = "CREATE FUNCTION s.put(x %s) RETURNS void LANGUAGE plpgsql AS $$ DECLARE y s.t.v%%TYPE := x; BEGIN INSERT INTO s.t VALUES (y); END $$; "
 	const partitioned = "CREATE TABLE s.t (v int, k int) PARTITION BY LIST (k); CREATE TABLE s.part PARTITION OF s.t DEFAULT"
 	const staged = "INSERT INTO s.t TABLE staged"
 	for name, test := range map[string]struct {
 		setup, migration string
 		statements       []string
 	}{
-		"%TYPE":             {intTable + fmt.Sprintf(function, "numeric"), toNumeric, []string{"SELECT s.put($1)"}},
-		"a parameter":       {intTable + toNumeric + fmt.Sprintf(function, "int"), "DROP FUNCTION s.put; " + fmt.Sprintf(function, "numeric"), []string{"SELECT s.put($1)"}},
+		"%TYPE":             {intTable + fmt.Sprintf(putFunction, "numeric"), toNumeric, []string{"SELECT s.put($1)"}},
+		"a parameter":       {intTable + toNumeric + fmt.Sprintf(putFunction, "int"), "DROP FUNCTION s.put; " + fmt.Sprintf(putFunction, "numeric"), []string{"SELECT s.put($1)"}},
 		"a view":            {intTable + toNumeric + "CREATE VIEW s.w AS SELECT 0 AS v; CREATE RULE r AS ON INSERT TO s.w DO INSTEAD INSERT INTO s.t VALUES (NEW.v)", "DROP VIEW s.w; CREATE VIEW s.w AS TABLE s.t", []string{"INSERT INTO s.w VALUES ($1)"}},
 		"a partitioned one": {partitioned, toNumeric, []string{insertValue}},
 		"a partition":       {partitioned, toNumeric, []string{"INSERT INTO s.part VALUES ($1)"}},
@@ -167,6 +171,64 @@ func testMigrationDuringAWrite(t *testing.T, server *servicetest.Postgres, drive
 			require.Equal(t, "19.99", server.Exec("SELECT max(v) FROM s.t"), "%v: %s", level, migration)
 		}
 	}
+}
+
+// The migration commits after the transaction has taken its snapshot, and before Apply calls the function.
+func testFunctionIsReplacedDuringAWrite(t *testing.T, server *servicetest.Postgres, driver string) {
+	for _, level := range []sql.IsolationLevel{sql.LevelReadCommitted, sql.LevelRepeatableRead, sql.LevelSerializable} {
+		server.Exec(emptySchema + intTable + toNumeric + fmt.Sprintf(putFunction, "int"))
+		calls := 0
+		w := newWriter(t, server, service{settings: []string{driver}, level: level, apply: func(exec execFunc, _ []*kgo.Record) error {
+			calls++
+			if calls == 2 {
+				server.Exec("DROP FUNCTION s.put; " + fmt.Sprintf(putFunction, "numeric"))
+			}
+			return exec("SELECT s.put($1)", 19.99)
+		}}, 0, 1)
+		require.NoError(t, w.write(t.Context(), w.rest[:1]))
+		require.NoError(t, w.write(t.Context(), w.rest[1:]))
+		require.Equal(t, "19\n19.99", server.Exec("SELECT v FROM s.t ORDER BY v"), level)
+	}
+}
+
+func testFunctionIsReplacedAfterTheOIDsHaveWrapped(t *testing.T, server *servicetest.Postgres, driver string) {
+	server.Exec(emptySchema + intTable + toNumeric + fmt.Sprintf(putFunction, "int") +
+		"CREATE FUNCTION before_the_wrap() RETURNS int AS 'SELECT 1' LANGUAGE sql; UPDATE pg_proc SET oid = 4000000000 WHERE proname = 'before_the_wrap'")
+	defer server.Exec("DELETE FROM pg_proc WHERE oid = 4000000000")
+	w := newValueWriter(t, server, service{settings: []string{driver}}, "SELECT s.put($1)")
+	w.put(1)
+	server.Exec("DROP FUNCTION s.put; " + fmt.Sprintf(putFunction, "numeric"))
+	w.put(19.99)
+	require.Equal(t, "19.99", server.Exec("SELECT max(v) FROM s.t"))
+}
+
+func testAnyDateStyle(t *testing.T, server *servicetest.Postgres, driver string) {
+	for _, mode := range []string{"cache_statement", "exec", "simple_protocol"} {
+		server.Exec(emptySchema + intTable)
+		url := servicetest.URL(server) + " DateStyle='SQL, DMY' default_query_exec_mode=" + mode
+		w := newValueWriter(t, server, service{settings: []string{driver}, url: url}, insertValue)
+		w.put(1)
+		server.Exec(toNumeric)
+		w.put(19.99)
+		require.Equal(t, "1\n19.99", server.Exec("SELECT v FROM s.t ORDER BY v"), mode)
+	}
+}
+
+// docs/postgres.md names these.
+func testRoleReadsOnlyTheNamedCatalogs(t *testing.T, server *servicetest.Postgres, driver string) {
+	const catalogs = "pg_attribute, pg_class, pg_db_role_setting, pg_locks, pg_prepared_statements, pg_proc, pg_stat_activity, pg_type"
+	server.Exec(emptySchema + intTable + `REVOKE SELECT ON ALL TABLES IN SCHEMA pg_catalog FROM PUBLIC; CREATE ROLE narrow LOGIN;
+		GRANT USAGE ON SCHEMA s TO narrow; GRANT SELECT, INSERT, UPDATE ON kafka_offsets, s.t TO narrow; GRANT SELECT ON ` + catalogs + " TO narrow")
+	defer server.Exec("GRANT SELECT ON ALL TABLES IN SCHEMA pg_catalog TO PUBLIC; DROP OWNED BY narrow; DROP ROLE narrow")
+	w := newValueWriter(t, server, service{settings: []string{driver}, url: servicetest.URL(server) + " user=narrow"}, insertValue)
+	w.put(1)
+	server.Exec(toNumeric)
+	w.put(19.99)
+	require.Equal(t, "19.99", server.Exec("SELECT max(v) FROM s.t"))
+	require.NoError(t, w.maintain(t.Context(), func(ctx context.Context, tx transaction) error {
+		_, err := w.findFrozen(ctx, tx)
+		return err
+	}))
 }
 
 func testNoNeedlessRenewal(t *testing.T, server *servicetest.Postgres, driver string) {

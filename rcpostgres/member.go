@@ -39,6 +39,7 @@ type member struct {
 	valid      context.Context
 	invalidate context.CancelCauseFunc
 	timedOutAt atomic.Pointer[time.Time] // of the latest timeout of Apply, or nil
+	doubts     doubts
 
 	mu    sync.Mutex
 	owned map[partition]*assignment
@@ -50,6 +51,8 @@ type assignment struct {
 	topicID  string
 	expected atomic.Int64
 	epoch    atomic.Int32 // the leader epoch that was stored with expected
+	// hasUntaggedCommit is set if the group's commit lacked commitTag after the load.
+	hasUntaggedCommit bool
 
 	// mu is held during a write or an idle advance, and guards the rest.
 	mu sync.Mutex
@@ -147,6 +150,11 @@ func (m *member) load(ctx context.Context, starts startOffsets) error {
 	if len(starts) == 0 {
 		return nil
 	}
+	// The rows are read afterwards, because a member of an earlier release may write and commit meanwhile.
+	commits, err := m.readCommits(ctx, m.consumer)
+	if err != nil {
+		return fmt.Errorf("reading the group's commits: %w", err)
+	}
 	var stored map[partition]row
 	if err := m.awaitDatabase(ctx, isMissingGrant, func(ctx context.Context, tx transaction) (err error) {
 		stored, err = m.readRows(ctx, tx)
@@ -189,6 +197,7 @@ func (m *member) load(ctx context.Context, starts startOffsets) error {
 			loaded[p].expect(r.Next, r.Epoch)
 		}
 	}
+	m.judgeCommits(ctx, commits, stored, loaded)
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	maps.Copy(m.owned, loaded)

@@ -30,6 +30,18 @@ type row struct {
 	TopicID string `json:"topic_id"` // empty in a row that was inserted by hand, and before Kafka 2.8
 }
 
+// These values of leader_epoch are no epoch. Each statement for an operator writes the first, and the sink only the second;
+// see other_consumer.go. Earlier releases write the first too, and read both alike.
+const setByHand, noEpoch = -1, -2
+
+// storedEpoch returns the leader_epoch for a record or a position with the given epoch.
+func storedEpoch(epoch int32) int32 {
+	if epoch < 0 {
+		return noEpoch
+	}
+	return epoch
+}
+
 // start returns where the partition continues. Only the sink's own 0 is exact, so that retention beyond it counts as a loss.
 func (r *row) start() kgo.Offset {
 	if r.Next <= 0 && r.TopicID == "" {
@@ -70,7 +82,7 @@ func (s *Sink) storeRow(ctx context.Context, tx transaction, r row, restoreLockW
 	const store = insertRow + `($1, $2, $3, $4, $5, $6)` + onConflict +
 		`next_offset = excluded.next_offset, leader_epoch = excluded.leader_epoch, topic_id = excluded.topic_id
 		RETURNING txid_current(), pg_backend_pid(), CASE WHEN $7 THEN ` + restoreLockTimeout + ` ELSE '' END`
-	err = tx.queryRow(ctx, store, s.group, r.Topic, r.ID, r.Next, r.Epoch, r.TopicID, restoreLockWait).Scan(&txID, &pid, new(string))
+	err = tx.queryRow(ctx, store, s.group, r.Topic, r.ID, r.Next, storedEpoch(r.Epoch), r.TopicID, restoreLockWait).Scan(&txID, &pid, new(string))
 	return txID, pid, err
 }
 
@@ -97,7 +109,11 @@ const advanceStatement = `WITH wanted AS (
 	) SELECT true`
 
 func (s *Sink) advanceRows(ctx context.Context, tx transaction, advances []advance) error {
-	list, err := json.Marshal(append([]advance{}, advances...)) // nil would be no array
+	advances = append([]advance{}, advances...) // nil would be no array
+	for i := range advances {
+		advances[i].Epoch = storedEpoch(advances[i].Epoch)
+	}
+	list, err := json.Marshal(advances)
 	if err != nil {
 		return err
 	}

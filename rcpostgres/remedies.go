@@ -3,6 +3,7 @@ package rcpostgres
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"unicode"
 
@@ -78,6 +79,22 @@ func (s *settings) noRowsError(commits []kadm.OffsetResponse) error {
 		"If the database has the results of all committed records, continue at the commits; run: %s%s ON CONFLICT DO NOTHING\n"+
 		"If it has none of them, as after a restore, start over at the log start; run: %[2]s%[4]s ON CONFLICT DO NOTHING",
 		ErrNoStoredOffsets, insertRows, strings.Join(atCommits, ", "), strings.Join(atStart, ", "))
+}
+
+// otherConsumerError covers all partitions of the group, so that one statement is enough.
+func (s *settings) otherConsumerError(commits map[partition]int64, stored map[partition]row) error {
+	var atCommits, atRows []string
+	for p, at := range commits {
+		atCommits = append(atCommits, s.rowValues(p, at))
+		atRows = append(atRows, s.rowValues(p, stored[p].Next))
+	}
+	slices.Sort(atCommits)
+	slices.Sort(atRows)
+	return fmt.Errorf("%w. Stop all members and other consumers, and start again for their last commits. Then choose:\n"+
+		"If the database has the results of those records, continue at the commits; run: %s%s%s"+
+		"next_offset = excluded.next_offset, leader_epoch = -1 WHERE kafka_offsets.next_offset < excluded.next_offset\n"+
+		"If it lacks them, apply them; run: %[2]s%[5]s%[4]sleader_epoch = -1",
+		ErrOtherConsumer, insertRows, strings.Join(atCommits, ", "), onConflict, strings.Join(atRows, ", "))
 }
 
 // recreatedError keeps the rows. Without any, the group would count as new, and start at kgo.ConsumeStartOffset.

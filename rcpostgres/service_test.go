@@ -131,6 +131,7 @@ type service struct {
 	reject   func(execFunc) error // replaces the insert into rejects
 	timeout  time.Duration
 	level    sql.IsolationLevel
+	url      string // of a writer, in place of its server's
 }
 
 func (s service) has(setting string) bool { return slices.Contains(s.settings, setting) }

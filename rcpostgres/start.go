@@ -107,8 +107,8 @@ func awaitKafka[T any](ctx context.Context, s *Sink, scout *rcconsumer.Consumer,
 	}
 }
 
-func (s *Sink) readCommits(ctx context.Context, scout *rcconsumer.Consumer) ([]kadm.OffsetResponse, error) {
-	commits, err := kadm.NewClient(scout.Kgo()).FetchOffsets(ctx, s.group)
+func (s *Sink) readCommits(ctx context.Context, c *rcconsumer.Consumer) ([]kadm.OffsetResponse, error) {
+	commits, err := kadm.NewClient(c.Kgo()).FetchOffsets(ctx, s.group)
 	// A partition's error must not pass for a missing commit: the group would count as new, and repeat or skip
 	// records.
 	if err := cmp.Or(err, commits.Error()); err != nil && !errors.Is(err, kerr.GroupIDNotFound) {

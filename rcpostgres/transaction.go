@@ -136,19 +136,23 @@ func (s *Sink) awaitDatabase(ctx context.Context, isFinal func(error) bool, fn f
 	}
 }
 
-// frozenSessions spares a session that waits for a standby. The state of another role's session is hidden.
+// frozenSessions takes an expression for the tag. It spares a session that waits for a standby. The state of another role's
+// session is hidden.
 const frozenSessions = `FROM pg_stat_activity WHERE datname = current_database() AND (wait_event_type = 'Client' OR state IS NULL)
-	AND substring(application_name FROM '^' || $1::text || ' ([0-9]{1,18})$')::bigint < date_part('epoch', now()) * 1000`
+	AND substring(application_name FROM '^' || %s || ' ([0-9]{1,18})$')::bigint < date_part('epoch', now()) * 1000`
 
 func (s *Sink) findFrozen(ctx context.Context, tx transaction) (pids []int32, err error) {
-	return queryList[int32](ctx, tx, "SELECT json_agg(pid) "+frozenSessions, s.tag())
+	return queryList[int32](ctx, tx, "SELECT json_agg(pid) "+fmt.Sprintf(frozenSessions, "$1::text"), s.tag())
 }
 
 // endFrozen checks the tag again, because a pooler may have given the session to another client.
 func (s *Sink) endFrozen(ctx context.Context, pid int32) {
-	var ended int
-	err := s.transact(ctx, sql.LevelReadCommitted, s.statements.setup, func(ctx context.Context, tx transaction) error {
-		return tx.queryRow(ctx, "SELECT count(pg_terminate_backend(pid)) "+frozenSessions+" AND pid = $2", s.tag(), pid).Scan(&ended)
+	// Pgpool-II fails over when a session is terminated, unless it has seen that PID as a constant in a simple query.
+	statement := fmt.Sprintf("SELECT pg_terminate_backend(%d) %s AND pid = %[1]d", pid, fmt.Sprintf(frozenSessions, literal(s.tag())))
+	var ended int64
+	err := s.transact(ctx, sql.LevelReadCommitted, s.statements.setup, func(ctx context.Context, tx transaction) (err error) {
+		ended, err = tx.execSimple(ctx, statement)
+		return err
 	})
 	if err != nil && ctx.Err() == nil {
 		s.warn("a frozen member's transaction keeps its locks, and cannot be ended; call pg_terminate_backend on its PID", "pid", pid, "err", err)

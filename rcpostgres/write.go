@@ -298,7 +298,7 @@ func (w *batchWrite) pass(ctx context.Context, n int, store func(context.Context
 
 	// Only a confirmed COMMIT moves the expected offset. If an unconfirmed one has succeeded, the next attempt finds
 	// the row ahead, and drops those records.
-	w.a.expect(w.rest[n-1].Offset+1, w.rest[n-1].LeaderEpoch)
+	w.a.expect(w.rest[n-1].Offset+1, storedEpoch(w.rest[n-1].LeaderEpoch))
 	w.a.stored += int64(n)
 	w.a.sizer.passed(n, time.Since(began) < w.timeout/4)
 	w.a.adviceAt = time.Time{}
@@ -322,11 +322,13 @@ func (m *member) mayWaitForLocks() bool {
 func (w *batchWrite) passedByRow() (int, error) {
 	passed := sort.Search(len(w.rest), func(i int) bool { return w.rest[i].Offset >= w.row.Next })
 	otherTopic := w.row.TopicID != "" && w.row.TopicID != w.a.topicID
-	switch {
+	switch doubt := w.doubts.of(w.a.partition); {
 	case w.row.Next < w.a.expected.Load():
 		// The worker no longer has the records whose results are gone. This batch would move the row past them for good.
 		return 0, errWentBack
-	case otherTopic, passed > 0 && w.rest[passed-1].LeaderEpoch > w.row.Epoch:
+	case passed == 0 && w.rest[0].Offset < doubt.end:
+		return 0, doubt.err
+	case otherTopic, passed > 0 && w.rest[passed-1].LeaderEpoch > max(-1, w.row.Epoch):
 		// Within one log, leader epochs never fall. So a record below the row with a later epoch may have replaced a
 		// truncated one, and dropping it as applied would lose it.
 		return 0, errors.New("the stored offset was set by hand, or is of another log") // the next start validates it

@@ -3,6 +3,7 @@
 package rcpostgres
 
 import (
+	"cmp"
 	"context"
 	"database/sql"
 	"errors"
@@ -35,7 +36,7 @@ type writer struct {
 }
 
 func newWriter(t *testing.T, server *servicetest.Postgres, s service, offsets ...int64) *writer {
-	return newWriterWith(t, server, poolConfig(t, servicetest.URL(server)), s, offsets...)
+	return newWriterWith(t, server, poolConfig(t, cmp.Or(s.url, servicetest.URL(server))), s, offsets...)
 }
 
 func newWriterWith(t *testing.T, server *servicetest.Postgres, config *pgxpool.Config, s service, offsets ...int64) *writer {

@@ -68,7 +68,7 @@ jobs:
           # A saved cache never changes, so runs that download other jars need other keys.
           key: kafka-${{ matrix.kafka }}-${{ matrix.job }}-${{ matrix.tier }}-${{ hashFiles('internal/localkafka/*.go', 'internal/localkafka/pom.xml.tmpl') }}
       - run: sudo apt-get update -q # .ci/run downloads Prometheus
-      - run: sudo apt-get install -qy --no-install-recommends pgbouncer # .ci/run installs packages only as root
+      - run: sudo apt-get install -qy --no-install-recommends pgbouncer pgpool2 # .ci/run installs packages only as root
       - if: matrix.tier == 'full' && matrix.job == 'static'
         run: sudo apt-get install -qy --no-install-recommends qemu-user
       - run: .ci/run --job ${{ matrix.job }} ${{ matrix.tier == 'full' && '--full' || '' }}

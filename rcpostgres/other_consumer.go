@@ -1,0 +1,134 @@
+package rcpostgres
+
+import (
+	"context"
+	"slices"
+	"strings"
+	"sync"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+// Suppose a row is at 100, a rollback brings back an earlier consumer, and that applies the records up to 500. The
+// returning sink must not apply them again.
+//
+// A commit above the row does not show this, because a failover, a restore and a rewind leave one too. So the sink tags
+// its commits. It stops before it applies a record below a commit without the tag, unless an operator has set the row.
+// Earlier releases have no tag either, but their commits pass the row only by markers and aborted records. That is why the
+// sink stops at a record, and not at its start.
+
+// commitTag begins the metadata of the sink's commits. This is a stored format.
+const commitTag = "rcpostgres;"
+
+func isTagged(metadata string) bool { return strings.HasPrefix(metadata, commitTag) }
+
+// doubtedCommits returns the untagged commits that are above their rows, and that no operator has overruled.
+func doubtedCommits(commits []kadm.OffsetResponse, stored map[partition]row) map[partition]int64 {
+	doubted := make(map[partition]int64)
+	for _, c := range commits {
+		p := partition{c.Topic, c.Partition}
+		if r := stored[p]; !isTagged(c.Metadata) && c.At > r.Next && r.Epoch != setByHand {
+			doubted[p] = c.At
+		}
+	}
+	return doubted
+}
+
+// doubt says that another consumer may have applied a partition's records below an offset. The zero value is none.
+type doubt struct {
+	end int64
+	err error // stops the sink at such a record
+}
+
+// doubts has those of each partition's latest assignment. They outlast it, because the consumer can still commit after
+// the revocation. It is safe for concurrent use.
+type doubts struct {
+	mu  sync.Mutex
+	all map[partition]doubt
+}
+
+func (d *doubts) set(p partition, to doubt) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.all == nil {
+		d.all = make(map[partition]doubt)
+	}
+	d.all[p] = to
+}
+
+func (d *doubts) of(p partition) doubt {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.all[p]
+}
+
+// judgeCommits precedes the use of new assignments. The commits must have been read before the rows.
+func (m *member) judgeCommits(ctx context.Context, commits []kadm.OffsetResponse, stored map[partition]row, loaded map[partition]*assignment) {
+	doubted := doubtedCommits(commits, stored)
+	var stop error
+	if len(doubted) > 0 {
+		stop = m.otherConsumerError(doubted, stored)
+	}
+	for p := range loaded {
+		m.doubts.set(p, doubt{doubted[p], stop})
+	}
+
+	var harmless []kadm.OffsetResponse
+	for _, c := range commits {
+		p := partition{c.Topic, c.Partition}
+		if a := loaded[p]; a != nil && !isTagged(c.Metadata) {
+			a.hasUntaggedCommit = true
+			if doubted[p] == 0 {
+				harmless = append(harmless, c)
+			}
+		}
+	}
+	if len(harmless) > 0 && m.addTags(ctx, harmless) {
+		for _, c := range harmless {
+			loaded[partition{c.Topic, c.Partition}].hasUntaggedCommit = false
+		}
+	}
+}
+
+// addTags repeats commits with the tag. Without it, they would stop the sink once a write has replaced setByHand, or the
+// database has gone back. The partition's next commit makes up for a failure.
+func (m *member) addTags(ctx context.Context, commits []kadm.OffsetResponse) (ok bool) {
+	offsets := make(map[string]map[int32]kgo.EpochOffset)
+	for _, c := range commits {
+		if offsets[c.Topic] == nil {
+			offsets[c.Topic] = make(map[int32]kgo.EpochOffset)
+		}
+		offsets[c.Topic][c.Partition] = kgo.EpochOffset{Epoch: c.LeaderEpoch, Offset: c.At}
+	}
+	ctx = kgo.PreCommitFnContext(ctx, func(req *kmsg.OffsetCommitRequest) error {
+		m.OnCommitRequest(req)
+		return nil
+	})
+	// This bypasses the consumer. After a rewind by hand, that would skip each later commit below this one.
+	m.consumer.Kgo().CommitOffsetsSync(ctx, offsets, func(_ *kgo.Client, _ *kmsg.OffsetCommitRequest, resp *kmsg.OffsetCommitResponse, err error) {
+		ok = err == nil && !slices.ContainsFunc(resp.Topics, func(t kmsg.OffsetCommitResponseTopic) bool {
+			return slices.ContainsFunc(t.Partitions, func(p kmsg.OffsetCommitResponseTopicPartition) bool { return p.ErrorCode != 0 })
+		})
+	})
+	return ok
+}
+
+// OnCommitRequest implements rcconsumer.HookCommitRequest.
+func (m *member) OnCommitRequest(req *kmsg.OffsetCommitRequest) {
+	for i := range req.Topics {
+		t := &req.Topics[i]
+		// A commit that only passes aborted or deleted records must not replace a doubted one, or a restart would not stop.
+		t.Partitions = slices.DeleteFunc(t.Partitions, func(rp kmsg.OffsetCommitRequestTopicPartition) bool {
+			return rp.Offset < m.doubts.of(partition{t.Topic, rp.Partition}).end
+		})
+		for j := range t.Partitions {
+			if rp := &t.Partitions[j]; rp.Metadata == nil {
+				rp.Metadata = new(commitTag)
+			} else if !isTagged(*rp.Metadata) {
+				rp.Metadata = new(commitTag + *rp.Metadata)
+			}
+		}
+	}
+}
