@@ -26,7 +26,7 @@ func (c *Consumer) CommitUncommittedOffsets(ctx context.Context) error {
 	}
 	cm := &c.group.committer
 	err := cm.commitAndWait(ctx, cm.gather(partition.SelectConfirmed))
-	if cm.followAll() {
+	if cm.followAll(ctx) {
 		cm.commitFollowingStarts(ctx)
 	}
 	return err
@@ -63,7 +63,7 @@ func (c *Consumer) CommitRecords(ctx context.Context, rs ...*kgo.Record) error {
 	cm := &c.group.committer
 	pending, stale := cm.offsetsForRecords(c.withoutProduced(rs))
 	err := cm.commitAndWait(ctx, pending)
-	if cm.followTopics(pending) {
+	if cm.followTopics(ctx, pending) {
 		cm.commitFollowingStarts(ctx)
 	}
 	return cmp.Or(err, stale)
@@ -89,7 +89,7 @@ func (c *Consumer) CommitOffsetsSync(
 	cm := &c.group.committer
 	pending := cm.explicitOffsets(offsets)
 	cm.commitSync(ctx, pending, done)
-	if cm.followTopics(pending) {
+	if cm.followTopics(ctx, pending) {
 		cm.commitFollowingStarts(ctx)
 	}
 }
@@ -107,12 +107,10 @@ func (c *Consumer) CommitOffsets(
 	}
 	cm := &c.group.committer
 	pending := cm.explicitOffsets(offsets)
-	cm.commitAsync(ctx, pending, func(c *Consumer, req *kmsg.OffsetCommitRequest, resp *kmsg.OffsetCommitResponse, err error) {
-		if cm.followTopics(pending) { // before the response, its own partitions would still lack a commit
-			cm.wakeup()
-		}
-		done(c, req, resp, err)
-	})
+	cm.commitAsync(ctx, pending, done)
+	if cm.followTopics(ctx, pending) {
+		cm.wakeup()
+	}
 }
 
 func orNoop(fn commitFunc) commitFunc {

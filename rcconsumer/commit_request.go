@@ -171,14 +171,6 @@ func (cr *commitRequest) context(ctx context.Context) context.Context {
 	return commitContext{Context: ctx, commit: cr}
 }
 
-// withoutPreCommit hides the application's pre-commit function from a commit that is not its own. ctx may be nil.
-func withoutPreCommit(ctx context.Context) context.Context {
-	if ctx == nil {
-		return nil
-	}
-	return kgo.PreCommitFnContext(ctx, nil)
-}
-
 type commitContext struct {
 	context.Context
 	commit *commitRequest

@@ -2,6 +2,7 @@ package rcconsumer_test
 
 import (
 	"context"
+	"fmt"
 	"slices"
 	"strings"
 	"testing"
@@ -82,6 +83,7 @@ func TestPurgedMatchStartsAtTheEnd(t *testing.T) {
 		createAged(env, 0)
 		env.Sleep(2 * time.Minute)
 		rctest.Purge(c)
+		c.AddConsumeTopics(rctest.Topic) // it has no effect with a pattern
 		require.Empty(t, valuesAfterDiscovery(env, c))
 	})
 }
@@ -107,6 +109,25 @@ func TestGroupThatNeverCommitsRepeatsAFoundTopicOnlyAtFirst(t *testing.T) {
 		c.ForceRebalance()
 		require.Empty(t, valuesAfterDiscovery(env, c))
 	})
+}
+
+func TestAdjustmentSeesNoCommitInAFoundTopic(t *testing.T) {
+	t.Parallel()
+	for stored, want := range map[int64][]string{-1: {"1s"}, 0: {"1h0m0s", "1s"}} { // -1 leaves the start as it is
+		t.Run(fmt.Sprint(stored), func(t *testing.T) {
+			rctest.WithEnv(t, 1, 0, func(t *testing.T, env *rctest.Env) {
+				adjust := rctest.AdjustOffsets(func(starts map[string]map[int32]kgo.Offset) {
+					if start, ok := starts[rctest.Topic][0]; ok && start.EpochOffset().Offset < stored {
+						starts[rctest.Topic][0] = rctest.Exactly(stored)
+					}
+				})
+				c := env.Consumer(kgo.ConsumerGroup("g"), kgo.ConsumeTopics("^t$"), kgo.ConsumeRegex(), startAtEnd, adjust)
+				env.Sleep(time.Minute)
+				createAged(env, time.Hour, time.Second)
+				require.Equal(t, want, valuesAfterDiscovery(env, c))
+			})
+		})
+	}
 }
 
 func TestSlowRebalanceSkipsNothingOfAFoundTopic(t *testing.T) {

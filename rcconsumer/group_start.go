@@ -71,9 +71,10 @@ type groupStart struct {
 	commit    partition.GroupCommit // at committrack.NoOffset if there is none
 	topicID   topicid.ID            // of the commit; None if it was fetched by name
 	recreated bool                  // offset is the reset policy
+	isOption  bool                  // offset is the start option
 }
 
-// startOf returns the committed offset, or else the start option, the reset policy, the log start or a time.
+// startOf returns the committed offset, or else the start option, the reset policy or the log start.
 func (g *group) startOf(k partition.Key, fetched kgo.Offset) groupStart {
 	rest := g.fetchedCommits[k]
 	t := g.get(k.Topic)
@@ -88,7 +89,7 @@ func (g *group) startOf(k partition.Key, fetched kgo.Offset) groupStart {
 	s.commit.Needed = s.commit.At.Offset >= 0
 	s.commit.At = committrack.NoOffset
 	s.recreated = t.wasRecreated(k.Partition)
-	switch byTime, found := g.c.startByTime(k.Topic); {
+	switch {
 	case s.recreated:
 		// The start option was meant for the old topic. A start at the end, for example, would skip the records that
 		// were written since the recreation. The reset policy applies instead, as it does without a group.
@@ -96,9 +97,8 @@ func (g *group) startOf(k partition.Key, fetched kgo.Offset) groupStart {
 	case g.c.cfg.start.IsMoving() && t.isLate(k.Partition):
 		s.offset = kgo.NewOffset().AtStart()
 		s.commit.Needed = true
-	case found:
-		s.offset = byTime
-		s.commit.Needed = true
+	default:
+		s.isOption = true
 	}
 	return s
 }
@@ -174,6 +174,11 @@ func (g *group) startPartition(k partition.Key, o kgo.Offset, s groupStart) {
 	g.pollTimer.start()
 	start := kgoopt.ParseOffset(o)
 	start.Stored = s.commit.At.Offset >= 0 || o != s.offset
+	// This follows kgo.AdjustFetchOffsetsFn, which would take the time for a committed offset.
+	if byTime, found := c.startByTime(k.Topic); found && s.isOption && !start.Stored {
+		start = kgoopt.ParseOffset(byTime)
+		s.commit.Needed = true
+	}
 	p := g.addPartition(k.Topic, k.Partition)
 	if !p.Initialize(start, s.commit, s.recreated) {
 		// The partition is still active from an earlier assignment. Another member may have owned it since, so its

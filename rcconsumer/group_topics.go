@@ -119,7 +119,7 @@ func (gt *groupTopics) markAdded(topics []string) {
 		gt.update(topic, func(t *groupTopic) {
 			// Adding a topic that is still subscribed must not forget its ID, or a recreation would go unnoticed.
 			if t.purged {
-				*t = groupTopic{}
+				*t = groupTopic{sighting: t.sighting}
 			}
 		})
 	}

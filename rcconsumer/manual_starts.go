@@ -3,6 +3,7 @@ package rcconsumer
 import (
 	"context"
 
+	"example.com/readcommitted/rcconsumer/internal/kgoopt"
 	"example.com/readcommitted/rcconsumer/internal/partition"
 )
 
@@ -17,9 +18,15 @@ func (c *config) followsCommits() bool {
 	return c.commitMode == commitManual && c.commitStart == nil && !c.commitRecordsOnly
 }
 
+// follows reports whether it applies to a commit. A program with a pre-commit function may expect its own metadata in
+// every commit of its group.
+func (cm *committer) follows(ctx context.Context) bool {
+	return cm.c.cfg.followsCommits() && !cm.followsAll.Load() && kgoopt.PreCommitFnOf(ctx) == nil
+}
+
 // followTopics records a commit of the application. It reports whether that is the first in any of its topics.
-func (cm *committer) followTopics(pending pendingOffsets) (first bool) {
-	if !cm.c.cfg.followsCommits() || cm.followsAll.Load() {
+func (cm *committer) followTopics(ctx context.Context, pending pendingOffsets) (first bool) {
+	if !cm.follows(ctx) {
 		return false
 	}
 	for k := range pending {
@@ -32,8 +39,8 @@ func (cm *committer) followTopics(pending pendingOffsets) (first bool) {
 }
 
 // followAll is like followTopics, for a commit of all partitions that have advanced.
-func (cm *committer) followAll() (first bool) {
-	return cm.c.cfg.followsCommits() && !cm.followsAll.Swap(true)
+func (cm *committer) followAll(ctx context.Context) (first bool) {
+	return cm.follows(ctx) && !cm.followsAll.Swap(true)
 }
 
 // commitFollowingStarts comes after the application's first synchronous commit in a topic, because the program may
@@ -43,7 +50,7 @@ func (cm *committer) commitFollowingStarts(ctx context.Context) {
 		return
 	}
 	starts := cm.dueStarts()
-	cm.commitSync(withoutPreCommit(ctx), starts, cm.logFailure(starts))
+	cm.commitSync(ctx, starts, cm.logFailure(starts))
 }
 
 // dueStarts returns the start offsets to commit, and the resets below a commit.

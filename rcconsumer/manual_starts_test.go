@@ -16,6 +16,7 @@ import (
 // The member has a record in partition 0 of its topic. Partition 1, and the topic "live", are quiet.
 func TestWhichStartsFollowAnOwnCommit(t *testing.T) {
 	t.Parallel()
+	kafkatest.NeedsSynctests(t)
 	type commit func(context.Context, *rctest.Env, *rcconsumer.Consumer, *kgo.Record)
 	records := func(ctx context.Context, env *rctest.Env, c *rcconsumer.Consumer, r *kgo.Record) {
 		require.NoError(env.T, c.CommitRecords(ctx, r))
@@ -37,6 +38,13 @@ func TestWhichStartsFollowAnOwnCommit(t *testing.T) {
 			c.CommitOffsets(ctx, c.UncommittedOffsets(), nil)
 			env.Sleep(rctest.SettleTime)
 		}},
+		"CommitOffsets, and Close at once": {quiet: true, commit: func(ctx context.Context, _ *rctest.Env, c *rcconsumer.Consumer, _ *kgo.Record) {
+			c.CommitOffsets(ctx, c.UncommittedOffsets(), nil)
+			c.Close()
+		}},
+		"own metadata": {commit: func(ctx context.Context, env *rctest.Env, c *rcconsumer.Consumer, r *kgo.Record) {
+			all(rctest.BeforeCommit(ctx, func(req *kmsg.OffsetCommitRequest) { req.Topics[0].Partitions[0].Metadata = new("{}") }), env, c, r)
+		}},
 		"commits like kgo's": {commit: all, opts: []kgo.Opt{rcconsumer.CommitThroughMarkers(false)}},
 		"turned off":         {commit: all, opts: []kgo.Opt{rcconsumer.CommitStartOffset(false)}},
 	} {
@@ -49,10 +57,7 @@ func TestWhichStartsFollowAnOwnCommit(t *testing.T) {
 				r := rctest.Read(t, c, 1)[0]
 				require.Empty(t, env.GroupInfo("g").Commits, "it has not committed yet")
 
-				var own [][]string
-				test.commit(rctest.BeforeCommit(t.Context(), func(req *kmsg.OffsetCommitRequest) { own = append(own, rctest.FormatCommitRequest(req)) }), env, c, r)
-				require.Len(t, own, 1)
-				require.Len(t, own[0], 1, "the application's function gets only its own offsets")
+				test.commit(t.Context(), env, c, r)
 				require.EqualValues(t, 1, env.Committed(0))
 				require.Equal(t, test.quiet, env.Committed(1) == 1)
 				c.Close()

@@ -120,6 +120,34 @@ func TestSlowProgramGetsEachBacklogBesideReleasedWaits(t *testing.T) {
 	}
 }
 
+// No poll frees the released batches of a paused partition, so they must not keep the room of the other waits.
+func TestPausedPartitionsLeaveTheRoomToOtherWaits(t *testing.T) {
+	kafkatest.SkipIfShort(t, "moves 200 MB")
+	const paused, others = 3, 4
+	log := plainLog(26, true)
+	rctest.WithEnv(t, 1, paused+others, func(t *testing.T, env *rctest.Env) {
+		r := newReplicaRead(t, env, testnet.Shape{RoundTrip: time.Millisecond, Bandwidth: 100e6})
+		r.add(paused+others, log, 0)
+		c := env.Consumer(r.link.Option())
+		add := func(p int32) {
+			c.AddConsumePartitions(map[string]map[int32]kgo.Offset{rctest.Topic: {p: rctest.Exactly(0)}})
+		}
+		for p := range int32(paused) {
+			add(p)
+			require.Len(t, r.poll(c, time.Minute, 1), 1)
+			c.PauseFetchPartitions(map[string][]int32{rctest.Topic: {p}})
+			delete(r.logs, p)
+		}
+
+		before := r.downloaded()
+		for p := range int32(others) {
+			add(paused + p)
+		}
+		r.finish(c)
+		require.Less(t, float64(r.downloaded()-before)/float64(others*log.BytesFrom(0)), 1.1)
+	})
+}
+
 func TestSlowProgramWithPrefetchBytesDownloadsNoBatchThreeTimes(t *testing.T) {
 	kafkatest.SkipIfShort(t, "moves 300 MB")
 	log, backlog := overlapping(1<<20, 20<<20), plainLog(50, false)

@@ -33,10 +33,10 @@ type Budget struct {
 	ownHistory waitHistory // unless waits has it
 
 	mu        sync.Mutex
+	released  int64 // the part of held that has waited, apart from paused partitions; as of the latest WaitRoom
 	reserved  int64 // bytes reserved by requests in flight
 	held      int64 // bytes of responses and decoded batches
 	decoded   int64 // the part of held that is decoded batches
-	released  int64 // the part of held that has waited for a marker
 	records   int   // in decoded batches
 	inFlight  int
 	responses int
@@ -311,7 +311,7 @@ type Lease struct {
 	bytes     int64
 	slots     int // 0 for read-ahead, otherwise 1
 	large     bool
-	waited    int64           // the part of bytes that has waited for a marker
+	waited    atomic.Int64    // the part of bytes that counts in the WaitPool
 	waiter    chan<- struct{} // set by ReserveLive
 	estimated bool            // see RetainedSize
 	LiveOnly  bool            // the request was only for live partitions
@@ -399,9 +399,9 @@ func (l *Lease) Release() {
 	b.mu.Lock()
 	b.held -= l.bytes
 	b.responses -= l.slots
-	b.addReleasedLocked(-l.waited)
 	b.wakeLocked()
 	b.mu.Unlock()
+	b.waits.addReleased(-l.waited.Load())
 	l.Buffer.Release()
 	l.MarkPolled()
 	if l.OnRelease != nil {

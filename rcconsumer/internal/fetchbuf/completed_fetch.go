@@ -175,7 +175,9 @@ func (l *Lease) charge(n int64) {
 func (cf *CompletedFetch) Join(bytes int) {
 	if cf.HasRecords() {
 		cf.joined += int64(bytes)
-		cf.Lease.chargeWaited(int64(bytes))
+		cf.Lease.charge(int64(bytes))
+		cf.Lease.waited.Add(int64(bytes))
+		cf.Lease.budget.waits.addReleased(int64(bytes))
 	}
 }
 

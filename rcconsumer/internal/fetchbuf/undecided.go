@@ -34,23 +34,10 @@ func NewWaitPool(limit int64) *WaitPool {
 // Released returns the bytes that have waited, and that no poll has taken yet.
 func (p *WaitPool) Released() int64 { return p.released.Load() }
 
-// chargeWaited adds batches that have waited to the lease.
-func (l *Lease) chargeWaited(n int64) {
-	if n == 0 {
-		return
-	}
-	l.budget.mu.Lock()
-	defer l.budget.mu.Unlock()
-	l.bytes += n
-	l.waited += n
-	l.budget.held += n
-	l.budget.addReleasedLocked(n)
-}
-
-func (b *Budget) addReleasedLocked(n int64) {
-	b.released += n
-	if b.waits != nil {
-		b.waits.released.Add(n)
+// addReleased does nothing for nil.
+func (p *WaitPool) addReleased(n int64) {
+	if p != nil {
+		p.released.Add(n)
 	}
 }
 
@@ -70,19 +57,19 @@ func (b *Budget) Limit() int64 {
 func (b *Budget) UndecidedRoom(begins bool) int64 {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	room := min(b.ownRoomLocked(0, 0), b.poolRoom(0))
+	room := min(b.ownRoomLocked(0, b.released), b.poolRoom(0))
 	if !begins && b.undecided.Load() > 0 {
 		room -= OwnUndecidedBytes
 	}
 	return min(math.MaxInt32/4, max(0, room))
 }
 
-// ownRoomLocked returns the room within BufferBytes, once polls have freed some bytes, of which released have
-// waited. It may be negative.
+// ownRoomLocked returns the room within BufferBytes, once polls have freed some bytes, and left those that are
+// released. It may be negative.
 func (b *Budget) ownRoomLocked(freed, released int64) int64 {
 	// The batches of a wait are freed together. If one wait after the other could take the half, a slow application
 	// would get no records of other backlogs until it had handled all of them.
-	half := b.limit/2 - max(0, b.released-released)
+	half := b.limit/2 - released
 	free := b.limit - max(0, b.held-freed) - b.reserved
 	return b.undecidedExtra() + max(0, min(half, free)) - b.undecided.Load()
 }
@@ -95,15 +82,16 @@ func (b *Budget) poolRoom(freed int64) int64 {
 	return max(0, b.waits.limit-b.waits.undecided.Load()-max(0, b.waits.Released()-freed)) + max(0, OwnUndecidedBytes-b.undecided.Load())
 }
 
-// WaitRoom describes the room for long waits. Polls can free queued bytes, of which released have waited. pooled is the
+// WaitRoom precedes each request, and describes the room for long waits. Polls can free queued bytes, of which released have waited. pooled is the
 // part of Room.Polled that the pool leaves.
 func (b *Budget) WaitRoom(queued, released int64) (room waitroom.Room, pooled int64) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
+	b.released = released
 	capacity := b.WaitCapacity()
 	room = waitroom.Room{
-		Now:      min(b.ownRoomLocked(0, 0), b.poolRoom(0)) - OwnUndecidedBytes,
-		Polled:   min(b.ownRoomLocked(queued, released), b.poolRoom(released)) - OwnUndecidedBytes,
+		Now:      min(b.ownRoomLocked(0, released), b.poolRoom(0)) - OwnUndecidedBytes,
+		Polled:   min(b.ownRoomLocked(queued, 0), b.poolRoom(released)) - OwnUndecidedBytes,
 		Empty:    min(capacity-b.undecided.Load(), b.poolRoom(released)) - OwnUndecidedBytes,
 		Capacity: capacity,
 		Typical:  b.TypicalNeed(),

@@ -302,7 +302,7 @@ func TestJoinedResponsesAreChargedAndPolledInParts(t *testing.T) {
 	require.LessOrEqual(t, f.p.env.Budget.UndecidedRoom(true), room-int64(4*size))
 
 	f.respond(records(60, batchtest.Commit(50, 7)))
-	require.InDelta(t, room-int64(4*size), f.p.env.Budget.UndecidedRoom(true), 200, "they keep their room until they are polled")
+	require.InDelta(t, room, f.p.env.Budget.UndecidedRoom(true), 200, "only the outcome is left")
 	require.GreaterOrEqual(t, f.p.env.Budget.Buffered(), int64(4*size))
 	polled, err := f.poll(100)
 	require.NoError(t, err)
