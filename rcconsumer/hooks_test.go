@@ -343,3 +343,25 @@ func TestKgoWithHooksRegistersConsumerHooks(t *testing.T) {
 		require.Len(t, hook.Created, 1)
 	})
 }
+
+// commitTagger tags the commits of partition 0, and withholds the others.
+type commitTagger struct{}
+
+func (commitTagger) OnCommitRequest(req *kmsg.OffsetCommitRequest) {
+	t := &req.Topics[0]
+	t.Partitions = slices.DeleteFunc(t.Partitions, func(p kmsg.OffsetCommitRequestTopicPartition) bool { return p.Partition != 0 })
+	for i := range t.Partitions {
+		t.Partitions[i].Metadata = new("tagged")
+	}
+}
+
+func TestHookEditsAutomaticAndOwnCommits(t *testing.T) {
+	rctest.WithEnv(t, 1, 2, func(t *testing.T, env *rctest.Env) {
+		c := env.JoinedConsumer(startAtEnd, kgo.AutoCommitMarks(), rcconsumer.WithHooks(commitTagger{}))
+		require.Equal(t, "tagged", env.GroupInfo("g").Commits[rctest.Topic][0].Metadata, "the start")
+		env.Produce(rctest.Topic, 1, "a")
+		require.NoError(t, c.CommitRecords(t.Context(), rctest.Read(t, c, 1)...))
+		require.EqualValues(t, -1, env.Committed(1))
+		require.Empty(t, c.Health().Details)
+	})
+}

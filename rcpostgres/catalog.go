@@ -52,10 +52,11 @@ const (
 	// hashOf has the current name, which the transaction's snapshot may not show.
 	hashOf = `hashtext((pg_identify_object('pg_class'::regclass, c.oid, 0)).identity) + sum_of_columns`
 	// sumOfFunctions does not go by the highest OID, because that counter can wrap. Above read committed, the snapshot can
-	// have a function that was replaced since. Only a lookup such as that of a privilege shows that it is gone.
-	sumOfFunctions = `(SELECT coalesce(sum(oid::bigint), 0)::bigint FROM pg_proc WHERE oid` + userObject + `
-		AND (current_setting('transaction_isolation') = 'read committed' OR has_function_privilege(oid, 'EXECUTE') IS NOT NULL)
-		AND pronamespace <> pg_my_temp_schema() AND NOT pg_is_other_temp_schema(pronamespace))`
+	// have a function that was replaced since. It then has an xmax, and a lookup such as that of a privilege finds it gone.
+	// OFFSET has the temporary schemas tested once each, because a database can have thousands of functions.
+	sumOfFunctions = `(SELECT coalesce(sum(oids), 0) FROM (SELECT pronamespace, sum(oid::int) AS oids FROM pg_proc
+			WHERE oid` + userObject + ` AND (xmax = '0' OR has_function_privilege(oid, 'EXECUTE') IS NOT NULL) GROUP BY 1 OFFSET 0) s
+		WHERE pronamespace <> pg_my_temp_schema() AND NOT pg_is_other_temp_schema(pronamespace))`
 	columnsOf = `SELECT sum(hashtext(concat_ws(' ', attnum, attname, atttypid, atttypmod))) AS sum_of_columns`
 )
 

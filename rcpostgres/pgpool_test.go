@@ -3,8 +3,8 @@
 package rcpostgres
 
 import (
+	"context"
 	"fmt"
-	"syscall"
 	"testing"
 
 	"github.com/jackc/pgx/v5"
@@ -61,17 +61,26 @@ func TestMigrationBehindPgpool(t *testing.T) {
 	pool.RequireNoFailover()
 }
 
-func TestRealFrozenMemberBehindPgpoolCausesNoFailover(t *testing.T) {
-	eachDriver(t, func(t *testing.T, b *bank, driver string) {
-		pool := b.db.StartPgpool()
-		b.url = pool.URL
-		b.pay(10)
-		frozen := b.start(freezesInCopy)
-		b.db.Await("SELECT count(*) = 1 FROM pg_stat_activity WHERE query LIKE 'copy %'")
-		frozen.Signal(syscall.SIGSTOP)
-		b.start(driver).AwaitOutput("ended the transaction")
-		b.requireExact()
-		fillCache(t, pool, "SELECT")
+func TestFrozenMemberBehindPgpoolCausesNoFailover(t *testing.T) {
+	t.Parallel()
+	server := servicetest.StartPostgres(t)
+	server.Exec(Schema + paymentTables)
+	pool := server.StartPgpool()
+	for _, driver := range []string{withPgx, withSQL, withWrappedSQL} {
+		w := newWriter(t, server, service{settings: []string{driver}, url: pool.URL})
+		frozen, err := pgx.Connect(t.Context(), pool.URL)
+		require.NoError(t, err)
+		_, err = frozen.Exec(t.Context(), "BEGIN; SET LOCAL application_name = '"+w.tag()+" 1'") // its deadline has passed
+		require.NoError(t, err)
+
+		var pids []int32
+		require.NoError(t, w.maintain(t.Context(), func(ctx context.Context, tx transaction) (err error) {
+			pids, err = w.findFrozen(ctx, tx)
+			return err
+		}))
+		require.Len(t, pids, 1)
+		w.endFrozen(t.Context(), pids[0])
+		servicetest.Await(t, "the end of the session", func() bool { return frozen.Ping(t.Context()) != nil })
 		pool.RequireNoFailover()
-	})
+	}
 }

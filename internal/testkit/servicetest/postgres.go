@@ -25,6 +25,7 @@ type Postgres struct {
 	t        testing.TB
 	programs string
 	dir      string
+	database string
 	owner    *syscall.Credential // nil unless the test runs as root, which PostgreSQL refuses
 }
 
@@ -57,7 +58,7 @@ func newPostgres(t testing.TB) *Postgres {
 	dir, err := os.MkdirTemp("", "postgres") //nolint:usetesting // TempDir is too long for a socket, and closed to other users
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, os.RemoveAll(dir)) })
-	s := &Postgres{t: t, programs: filepath.Dir(found[len(found)-1]), dir: dir}
+	s := &Postgres{t: t, programs: filepath.Dir(found[len(found)-1]), dir: dir, database: "postgres"}
 	if os.Geteuid() == 0 {
 		nobody, err := user.Lookup("nobody")
 		require.NoError(t, err)
@@ -93,7 +94,7 @@ func URL(servers ...*Postgres) string {
 	for _, s := range servers {
 		hosts = append(hosts, s.dir)
 	}
-	return "user=postgres dbname=postgres port=5432 target_session_attrs=read-write host=" + strings.Join(hosts, ",")
+	return "user=postgres dbname=" + servers[0].database + " port=5432 target_session_attrs=read-write host=" + strings.Join(hosts, ",")
 }
 
 // Query runs statements, and returns the rows of all as text: one on each line, with spaces between the columns. It uses
