@@ -49,6 +49,7 @@ func parseOptions(args []string) (o options, err error) {
 	workloads := flags.String("workloads", strings.Join(defaults, ","), "run these `NAMES`; only if named: "+strings.Join(optIn, ","))
 	clients := flags.String("clients", strings.Join(clientNames, ","), "compare these `NAMES`")
 	heaps := flags.String("heaps", "100,0", "run the Go clients with each of these `MiB` live; tailing and scaling rows, sarama and confluent use only the first, and rows over a TCP link the last")
+	control := flags.String("control", "", "also run rc as the checkout in `DIR` builds it")
 	quick := flags.Bool("quick", false, "default to -rounds 1 -scale 0.5 -heaps 0")
 	flags.IntVar(&o.rounds, "rounds", 9, "run rc, kgo and kgo-tuned `N` times; a third as often, rounded up, for other clients, scaling rows and where waits limit the speed; over a TCP link, only those three repeat")
 	flags.Float64Var(&o.scale, "scale", 1, "multiply the number of records by `FACTOR`")
@@ -87,7 +88,11 @@ func parseOptions(args []string) (o options, err error) {
 			o.onlyClients = clientNames
 		}
 	})
-	return o, o.choose(workloadNames, clientNames)
+	err = o.choose(workloadNames, clientNames)
+	if *control != "" {
+		o.peers = append(o.peers, peer.Control(*control))
+	}
+	return o, err
 }
 
 func (o *options) choose(workloads, clients []string) error {

@@ -2,6 +2,9 @@
 package peer
 
 import (
+	"context"
+	"path/filepath"
+
 	"example.com/readcommitted/bench/internal/dataset"
 	"example.com/readcommitted/bench/internal/job"
 	"example.com/readcommitted/bench/internal/workload"
@@ -49,6 +52,16 @@ func All() []*Peer {
 		{Name: "rcc-json", Baseline: "kcat-json", toolArgs: rccArgs, build: goProgram("..", "./cmd/rcc", "consume", "-J")},
 		{Name: "kcat-json", Baseline: "kcat-json", toolArgs: kcatArgs, needs: []string{"kcat"}, build: kcatProgram("-J")},
 	}
+}
+
+// Control returns rc as another checkout builds it.
+func Control(checkout string) *Peer {
+	p := All()[0]
+	p.Name = "control"
+	p.build = func(ctx context.Context, dir string) ([]string, error) {
+		return goProgram(filepath.Join(checkout, "bench"), "./clients/rc")(ctx, filepath.Join(dir, p.Name))
+	}
+	return p
 }
 
 // Runs reports whether the peer takes part in a workload.
