@@ -13,7 +13,7 @@ import (
 type catalog struct {
 	readAt    time.Time // by the server's clock
 	relations map[oid]definition
-	// functions is the sum of their OIDs. It stands for all parameter types, because only a new function can have others.
+	// functions is a hash of their names and OIDs. It stands for all parameter types, which never change under one OID.
 	functions int64
 	// laterSessions has the PIDs of the sessions that are known to have begun after readAt.
 	laterSessions *sync.Map
@@ -51,11 +51,13 @@ const (
 	isLasting = `c.relkind IN ('r', 'p', 'v', 'm', 'f', 'c') AND c.relpersistence <> 't'`
 	// hashOf has the current name, which the transaction's snapshot may not show.
 	hashOf = `hashtext((pg_identify_object('pg_class'::regclass, c.oid, 0)).identity) + sum_of_columns`
-	// sumOfFunctions does not go by the highest OID, because that counter can wrap. Above read committed, the snapshot can
-	// have a function that was replaced since. It then has an xmax, and a lookup such as that of a privilege finds it gone.
-	// OFFSET has the temporary schemas tested once each, because a database can have thousands of functions.
-	sumOfFunctions = `(SELECT coalesce(sum(oids), 0) FROM (SELECT pronamespace, sum(oid::int) AS oids FROM pg_proc
-			WHERE oid` + userObject + ` AND (xmax = '0' OR has_function_privilege(oid, 'EXECUTE') IS NOT NULL) GROUP BY 1 OFFSET 0) s
+	// hashOfFunctions does not go by the highest OID, because that counter can wrap, and two functions can swap their names.
+	// Above read committed, the snapshot can have one that was changed since. It then has an xmax, and a lookup shows that.
+	// OFFSET has each schema tested once, because a database can have thousands of functions.
+	hashOfFunctions = `(SELECT coalesce(sum(hashtext(pronamespace::regnamespace || ' ' || hash)), 0) FROM (
+			SELECT pronamespace, sum(CASE WHEN xmax = '0' THEN hashnameextended(proname, oid::bigint)
+				ELSE hashtext((pg_identify_object('pg_proc'::regclass, oid, 0)).identity) END) AS hash
+			FROM pg_proc WHERE oid` + userObject + ` GROUP BY 1 OFFSET 0) s
 		WHERE pronamespace <> pg_my_temp_schema() AND NOT pg_is_other_temp_schema(pronamespace))`
 	columnsOf = `SELECT sum(hashtext(concat_ws(' ', attnum, attname, atttypid, atttypmod))) AS sum_of_columns`
 )
@@ -64,7 +66,7 @@ const (
 // a statement that casts to one fails once that is recreated. It adds the roles' settings under the OID 0, because only
 // a new session gets a new search_path.
 const catalogStatement = `SELECT json_build_object('at', clock_timestamp(),
-	'functions', ` + sumOfFunctions + `,
+	'functions', ` + hashOfFunctions + `,
 	'relations', (SELECT json_agg(r) FROM (
 		SELECT c.oid::bigint, ` + hashOf + ` AS hash
 		FROM pg_class c, LATERAL (` + columnsOf + ` FROM pg_attribute WHERE attrelid = c.oid AND attnum > 0) a
@@ -76,7 +78,7 @@ const catalogStatement = `SELECT json_build_object('at', clock_timestamp(),
 // matter. A locked relation has no row if this transaction has dropped it, or if it is newer than the snapshot. It has no
 // parameter, or the server would plan it anew each time.
 const lockedStatement = `SELECT json_build_object('at', clock_timestamp(),
-	'functions', ` + sumOfFunctions + `,
+	'functions', ` + hashOfFunctions + `,
 	'relations', (SELECT json_agg(r) FROM (
 		SELECT l.oid::bigint, ` + hashOf + ` AS hash, l.exclusive AND a.recent IS NOT FALSE AS own,
 			CASE WHEN current_setting('transaction_isolation') <> 'read committed' THEN a.replacers END AS replacers

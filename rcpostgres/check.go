@@ -81,9 +81,7 @@ func (m *member) advanceIdle(ctx context.Context, stored map[partition]row, read
 		pos, hasPosition := positions[a.partition]
 		stats, hasStats := polled[a.Topic][a.ID]
 		r, hasRow := stored[a.partition]
-		// An operator's choice was about the commit of its time. Left in the row, it would excuse the next rollback too.
-		choiceIsUsed := r.Epoch == setByHand && !a.hasUntaggedCommit
-		isCurrent := hasRow && r.Next >= pos.Next && r.TopicID == a.topicID && !choiceIsUsed
+		isCurrent := hasRow && r.Next >= pos.Next && r.TopicID == a.topicID
 		// After a rebalance meanwhile, the position could be of another assignment. A partition that is being written
 		// needs no advance, and waiting for its lock would delay the check of all others.
 		if !hasPosition || !hasStats || isCurrent || m.assignmentOf(a.partition) != a || !a.mu.TryLock() {

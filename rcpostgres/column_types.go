@@ -198,18 +198,20 @@ func (t *typeCheck) checkSession(ctx context.Context, tx transaction, pid int32)
 
 	if slices.Contains(t.oldSessions, pid) {
 		// Another pooler may only roll back, and lend the session again. This is not the first choice, because it logs a FATAL.
-		expireSession(ctx, tx)
+		expireSession(ctx, tx, pid)
 	}
 	t.oldSessions = append(t.oldSessions, pid)
 	// Other connections may have learned their types from this session, so they are retired too.
 	return &oldTypesError{reason: oldSession, next: t.catalog.notAfter(now)}
 }
 
-// expireSession lets the server end the session by a timeout. Pgpool-II would take pg_terminate_backend for a shutdown of
-// the server, and fail over. DEALLOCATE ALL would leave the types that functions and temporary tables keep.
-func expireSession(ctx context.Context, tx transaction) {
+// expireSession lets the server end the session by a timeout. Pgpool-II can take pg_terminate_backend for a shutdown of the
+// server, and fail over. DEALLOCATE ALL would leave the types that functions and temporary tables keep.
+func expireSession(ctx context.Context, tx transaction, pid int32) {
+	// The call never runs. It has Pgpool-II expect the end, or a write that meets the closed session would fail over too.
+	const expire = "SELECT set_config('idle_in_transaction_session_timeout', '1', true), (SELECT pg_terminate_backend(%d) WHERE false)"
 	// After a failure, or if the server is slower than this, the session is met again.
-	if _, err := tx.execSimple(ctx, "SELECT set_config('idle_in_transaction_session_timeout', '1', true)"); err == nil {
+	if _, err := tx.execSimple(ctx, fmt.Sprintf(expire, pid)); err == nil {
 		pause(ctx, 20*time.Millisecond)
 	}
 }

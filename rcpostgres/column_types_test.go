@@ -175,19 +175,26 @@ func testMigrationDuringAWrite(t *testing.T, server *servicetest.Postgres, drive
 
 // The migration commits after the transaction has taken its snapshot, and before Apply calls the function.
 func testFunctionIsReplacedDuringAWrite(t *testing.T, server *servicetest.Postgres, driver string) {
+	next := fmt.Sprintf(putFunction, "numeric")
 	for _, level := range []sql.IsolationLevel{sql.LevelReadCommitted, sql.LevelRepeatableRead, sql.LevelSerializable} {
-		server.Exec(emptySchema + intTable + toNumeric + fmt.Sprintf(putFunction, "int"))
-		calls := 0
-		w := newWriter(t, server, service{settings: []string{driver}, level: level, apply: func(exec execFunc, _ []*kgo.Record) error {
-			calls++
-			if calls == 2 {
-				server.Exec("DROP FUNCTION s.put; " + fmt.Sprintf(putFunction, "numeric"))
-			}
-			return exec("SELECT s.put($1)", 19.99)
-		}}, 0, 1)
-		require.NoError(t, w.write(t.Context(), w.rest[:1]))
-		require.NoError(t, w.write(t.Context(), w.rest[1:]))
-		require.Equal(t, "19\n19.99", server.Exec("SELECT v FROM s.t ORDER BY v"), level)
+		for _, migration := range []string{
+			"DROP FUNCTION s.put; " + next,
+			"ALTER FUNCTION s.put RENAME TO old; " + next,
+			"ALTER FUNCTION s.put RENAME TO old; ALTER FUNCTION s.next RENAME TO put; ALTER FUNCTION s.old RENAME TO next",
+		} {
+			server.Exec(emptySchema + intTable + toNumeric + next + "ALTER FUNCTION s.put RENAME TO next; " + fmt.Sprintf(putFunction, "int"))
+			calls := 0
+			w := newWriter(t, server, service{settings: []string{driver}, level: level, apply: func(exec execFunc, _ []*kgo.Record) error {
+				calls++
+				if calls == 2 {
+					server.Exec(migration)
+				}
+				return exec("SELECT s.put($1)", 19.99)
+			}}, 0, 1)
+			require.NoError(t, w.write(t.Context(), w.rest[:1]))
+			require.NoError(t, w.write(t.Context(), w.rest[1:]))
+			require.Equal(t, "19\n19.99", server.Exec("SELECT v FROM s.t ORDER BY v"), "%v: %s", level, migration)
+		}
 	}
 }
 

@@ -51,8 +51,6 @@ type assignment struct {
 	topicID  string
 	expected atomic.Int64
 	epoch    atomic.Int32 // the leader epoch that was stored with expected
-	// hasUntaggedCommit is set if the group's commit lacked commitTag after the load.
-	hasUntaggedCommit bool
 
 	// mu is held during a write or an idle advance, and guards the rest.
 	mu sync.Mutex
@@ -145,7 +143,7 @@ func (m *member) options(running context.Context) []kgo.Opt {
 	}
 }
 
-// load replaces the group's offsets with the stored ones. It waits for the database, and only reads, so no lock delays it.
+// load replaces the group's offsets with the stored ones. It waits for the database, but for no lock.
 func (m *member) load(ctx context.Context, starts startOffsets) error {
 	if len(starts) == 0 {
 		return nil

@@ -75,25 +75,31 @@ func (m *member) judgeCommits(ctx context.Context, commits []kadm.OffsetResponse
 		m.doubts.set(p, doubt{doubted[p], stop})
 	}
 
-	var harmless []kadm.OffsetResponse
-	for _, c := range commits {
+	harmless := slices.DeleteFunc(slices.Clone(commits), func(c kadm.OffsetResponse) bool {
 		p := partition{c.Topic, c.Partition}
-		if a := loaded[p]; a != nil && !isTagged(c.Metadata) {
-			a.hasUntaggedCommit = true
-			if doubted[p] == 0 {
-				harmless = append(harmless, c)
-			}
-		}
-	}
-	if len(harmless) > 0 && m.addTags(ctx, harmless) {
-		for _, c := range harmless {
-			loaded[partition{c.Topic, c.Partition}].hasUntaggedCommit = false
-		}
+		return loaded[p] == nil || isTagged(c.Metadata) || doubted[p] > 0
+	})
+	if len(harmless) == 0 || m.addTags(ctx, harmless) {
+		m.clearChoices(ctx, stored, loaded)
 	}
 }
 
-// addTags repeats commits with the tag. Without it, they would stop the sink once a write has replaced setByHand, or the
-// database has gone back. The partition's next commit makes up for a failure.
+// clearChoices replaces setByHand, which was about the commits of its time. It would excuse the next rollback too, even
+// that of a sink which never gets to write. The partition's next write or assignment makes up for a failure.
+func (m *member) clearChoices(ctx context.Context, stored map[partition]row, loaded map[partition]*assignment) {
+	var advances []advance
+	for p := range loaded {
+		if r := stored[p]; r.Epoch == setByHand {
+			advances = append(advances, advance{r, r.Next})
+		}
+	}
+	if len(advances) > 0 {
+		m.stopAtMissingGrant(m.maintain(ctx, func(ctx context.Context, tx transaction) error { return m.advanceRows(ctx, tx, advances) }))
+	}
+}
+
+// addTags repeats commits with the tag. Without it, they would stop the sink once setByHand is replaced, or the database has
+// gone back. The partition's next commit makes up for a failure.
 func (m *member) addTags(ctx context.Context, commits []kadm.OffsetResponse) (ok bool) {
 	offsets := make(map[string]map[int32]kgo.EpochOffset)
 	for _, c := range commits {

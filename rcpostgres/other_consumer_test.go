@@ -74,15 +74,16 @@ func TestRealReturnStopsUntilAChoice(t *testing.T) {
 	}
 }
 
+// The sink cannot write, which is why it is rolled back.
 func TestRealChoiceExcusesNoLaterRollback(t *testing.T) {
 	b := afterTenRecords(t)
 	b.commitAsOther(0, 10)
-	b.db.Exec("UPDATE kafka_offsets SET leader_epoch = -1")
+	b.kafka.Produce(t, b.topic, 0, b.batch(5, false))
+	b.db.Exec("UPDATE kafka_offsets SET leader_epoch = -1; DROP TABLE payments")
 	m := b.start()
 	b.db.Await("SELECT count(*) = 0 FROM kafka_offsets WHERE leader_epoch = -1")
-	m.Stop()
+	m.Kill()
 
-	b.kafka.Produce(t, b.topic, 0, b.batch(5, false))
 	b.commitAsOther(0, 15)
 	b.remedyOf(b.start(), "continue at the commits")
 }

@@ -61,6 +61,23 @@ func TestMigrationBehindPgpool(t *testing.T) {
 	pool.RequireNoFailover()
 }
 
+func TestPgpoolExpectsTheEndOfAnOldSession(t *testing.T) {
+	t.Parallel()
+	server := servicetest.StartPostgres(t)
+	server.Exec(Schema + paymentTables)
+	pool := server.StartPgpool()
+	w := newWriter(t, server, service{settings: []string{withPgx}, url: pool.URL})
+	var pid int32
+	require.Error(t, w.maintain(t.Context(), func(ctx context.Context, tx transaction) error {
+		require.NoError(t, tx.queryRow(ctx, "SELECT pg_backend_pid()").Scan(&pid))
+		expireSession(ctx, tx, pid)
+		server.AwaitOutput("terminating connection due to idle-in-transaction timeout")
+		return nil
+	}))
+	require.Contains(t, pool.Output(), fmt.Sprint("request for backend pid:", pid))
+	pool.RequireNoFailover()
+}
+
 func TestFrozenMemberBehindPgpoolCausesNoFailover(t *testing.T) {
 	t.Parallel()
 	server := servicetest.StartPostgres(t)
