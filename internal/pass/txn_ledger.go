@@ -31,6 +31,7 @@ type txn struct {
 
 // producerTxns holds the transactions of one producer.
 type producerTxns struct {
+	id    int64
 	ended []txn // in offset order
 	found int   // the latest result of firstAfter; batches are judged in order, so the next is usually close
 	// If hasOpen is set, the producer's batches from first to last have no marker yet.
@@ -43,11 +44,13 @@ type producerTxns struct {
 // transaction, and learns it again after a restart at one of its batches. The zero value is empty.
 type txnLedger struct {
 	producers map[int64]*producerTxns
-	peak      int   // the largest size of producers, whose memory never shrinks
-	overlap   int   // the most open transactions, while the ledger has had that many producers
-	seen      int64 // follows the last observed batch
-	gapEnd    int64 // follows the last offset gap below seen
-	bytes     int   // as of the latest retain
+	// recent caches entries of producers by their low bits. Each batch needs two lookups, and most logs have few producers.
+	recent  [16]*producerTxns
+	peak    int   // the largest size of producers, whose memory never shrinks
+	overlap int   // the most open transactions, while the ledger has had that many producers
+	seen    int64 // follows the last observed batch
+	gapEnd  int64 // follows the last offset gap below seen
+	bytes   int   // as of the latest retain
 
 	bookmarks []bookmark // above seen, the farthest first
 }
@@ -79,10 +82,10 @@ func (l *txnLedger) observe(sb *scannedBatches) {
 		}
 		l.seen = h.LastOffset + 1
 
-		if h.Kind == abortset.Plain || h.Kind == abortset.OtherControl {
+		if !isOfTxn(h) {
 			continue
 		}
-		p := l.producers[h.ProducerID]
+		p := l.lookUp(h.ProducerID)
 		if p != nil && p.hasOpen {
 			l.endIfShown(p, h)
 		}
@@ -121,6 +124,15 @@ func (l *txnLedger) endIfShown(p *producerTxns, h *abortset.Batch) {
 	}
 }
 
+// lookUp returns the entry of a producer, or nil.
+func (l *txnLedger) lookUp(id int64) *producerTxns {
+	slot := &l.recent[uint64(id)%uint64(len(l.recent))]
+	if *slot == nil || (*slot).id != id {
+		*slot = l.producers[id]
+	}
+	return *slot
+}
+
 // producer returns the entry of a producer, which it adds if necessary.
 func (l *txnLedger) producer(id int64) *producerTxns {
 	p := l.producers[id]
@@ -128,7 +140,7 @@ func (l *txnLedger) producer(id int64) *producerTxns {
 		if l.producers == nil {
 			l.producers = make(map[int64]*producerTxns)
 		}
-		p = new(producerTxns)
+		p = &producerTxns{id: id}
 		l.producers[id] = p
 	}
 	return p
@@ -162,7 +174,7 @@ func (p *producerTxns) firstAfter(offset int64) int {
 // find returns the transaction of a data batch if it has ended. Otherwise open reports that it
 // has no marker below seen. With neither, the ledger does not know the batch.
 func (l *txnLedger) find(h *abortset.Batch) (ended *txn, open bool) {
-	p := l.producers[h.ProducerID]
+	p := l.lookUp(h.ProducerID)
 	if p == nil {
 		return nil, false
 	}
@@ -238,6 +250,7 @@ func (l *txnLedger) retain(keep func(producer int64, t txn) bool) {
 	const producerBytes = int(unsafe.Sizeof(producerTxns{})) + 64 // with its share of the map
 	l.peak = max(l.peak, len(l.producers))
 	l.bytes = 0
+	clear(l.recent[:])
 	open := 0
 	for id, p := range l.producers {
 		p.hasOpen = p.hasOpen && keep(id, txn{first: p.first, end: l.seen})

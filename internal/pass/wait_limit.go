@@ -147,7 +147,7 @@ func (l *waitLimit) observeBatches(r *listedResponse, ledger *txnLedger) {
 			continue
 		}
 		h := &sb.headers[i]
-		if h.Kind == abortset.Plain || h.Kind == abortset.OtherControl {
+		if !isOfTxn(h) {
 			continue
 		}
 		known := false
