@@ -3,12 +3,14 @@ package rcconsumer_test
 import (
 	"context"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"example.com/readcommitted/internal/testkit/kafkatest"
+	"example.com/readcommitted/internal/testkit/testnet"
 	"example.com/readcommitted/rcconsumer"
 	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
@@ -65,6 +67,21 @@ func TestWhichStartsFollowAnOwnCommit(t *testing.T) {
 			}, "range", "KIP-848")
 		})
 	}
+}
+
+// The start is selected while the program's own commit, of a lower offset, is still in flight.
+func TestStartOverwritesNoOwnCommit(t *testing.T) {
+	kafkatest.NeedsSynctests(t)
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
+		env.Produce(rctest.Topic, 0, rctest.Values(9)...)
+		link := env.NewLink()
+		link.SetShape(testnet.Shape{RoundTrip: 10 * time.Millisecond})
+		c := env.JoinedConsumer(link.Option(), startAtEnd, rctest.ManualCommit)
+		rctest.Eventually(t, "the start", func() bool { return rctest.Position(c).Next == 9 })
+		c.CommitOffsets(t.Context(), rctest.EpochOffsets(-1, 3), nil)
+		env.Sleep(rctest.CommitInterval / 2)
+		require.EqualValues(t, 3, env.Committed(0))
+	})
 }
 
 func TestRealQuietPartitionOfACommittingLoopOutlastsARestart(t *testing.T) {

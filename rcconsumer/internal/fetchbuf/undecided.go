@@ -82,8 +82,8 @@ func (b *Budget) poolRoom(freed int64) int64 {
 	return max(0, b.waits.limit-b.waits.undecided.Load()-max(0, b.waits.Released()-freed)) + max(0, OwnUndecidedBytes-b.undecided.Load())
 }
 
-// WaitRoom precedes each request, and describes the room for long waits. Polls can free queued bytes, of which released have waited. pooled is the
-// part of Room.Polled that the pool leaves.
+// WaitRoom precedes each request, and describes the room for long waits. Polls can free queued bytes, of which released
+// have waited. pooled is the part of Room.Polled that the pool leaves.
 func (b *Budget) WaitRoom(queued, released int64) (room waitroom.Room, pooled int64) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
