@@ -27,8 +27,8 @@ var (
 	listedCommit  = batchtest.Log{batchtest.Data(0, 0), batchtest.Data(1, 3).Txn(8), batchtest.Commit(4, 8), batchtest.Data(5, 5)}
 	lostMarker    = batchtest.Log{batchtest.Data(0, 0), batchtest.Data(2, 2).Txn(7), batchtest.Abort(4, 7), batchtest.Data(5, 5)}
 	emptiedMarker = batchtest.Log{batchtest.Data(0, 0), batchtest.Data(1, 3).Txn(7), batchtest.EmptyControl(4, 7), batchtest.Data(5, 5)}
-	// The wait for a listed transaction ends after 1 MiB.
-	farCommit = batchtest.Log{batchtest.Data(0, 0), batchtest.Data(1, 3).Txn(8).Size(1 << 19), batchtest.Commit(4, 8), batchtest.Data(5, 5)}
+	// The wait ends after 32 MiB.
+	farCommit = batchtest.Log{batchtest.Data(0, 0), batchtest.Data(1, 3).Txn(8).Size(11 << 20), batchtest.Commit(4, 8), batchtest.Data(5, 5)}
 	twoEpochs = batchtest.Log{batchtest.Data(0, 1), batchtest.Data(2, 2).Txn(7), batchtest.Data(3, 3).Txn(7).Epoch(1), batchtest.Commit(4, 7).Epoch(2)}
 )
 
@@ -61,7 +61,7 @@ func TestConsumeWithAWrongList(t *testing.T) {
 		{listedCommit, "-e 3 --last 1", "2 ", cli.ExitOK, "^$"},
 		{farCommit, "-e stable", "0 5 ", cli.ExitFindings, tooFar},
 		{farCommit, "-e stable --last 2", "0 5 ", cli.ExitFindings, tooFar},
-		{farCommit, "-e stable --last 2 -X replica.fetch.max.bytes=4000000", "3 5 ", cli.ExitOK, "^$"},
+		{farCommit, "-e stable --last 2 -X replica.fetch.max.bytes=40000000", "3 5 ", cli.ExitOK, "^$"},
 		{lostMarker, "-e stable", "0 2 5 ", cli.ExitOK, missing},
 		{lostMarker, "-e stable --last 2", "2 5 ", cli.ExitOK, missing},
 		{emptiedMarker, "-e stable", "0 1 2 3 5 ", cli.ExitOK, missing},
