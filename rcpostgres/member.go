@@ -192,7 +192,7 @@ func (m *member) load(ctx context.Context, starts startOffsets) error {
 			r := stored[p]
 			partitions[id] = r.start()
 			loaded[p] = &assignment{partition: p, topicID: topicID}
-			loaded[p].expect(r.Next, r.Epoch)
+			loaded[p].expect(r.Next, storedEpoch(r.Epoch)) // as after clearChoices
 		}
 	}
 	m.judgeCommits(ctx, commits, stored, loaded)
