@@ -65,7 +65,7 @@ type WaitClaim struct {
 // demandLocked returns what the next response of the partition needs, whether or not it can be requested now.
 func (p *State) demandLocked() waitroom.Demand {
 	w := p.cursor.Wait()
-	large := w.Stalled() || p.wait.turn.account.Refilling() || int64(w.WaitingBytes()) >= p.stepLocked()/2
+	large := p.farFromMarkerLocked() || int64(w.WaitingBytes()) >= p.stepLocked()/2
 	switch {
 	case !large, p.cursor.State() != cursor.Fetching:
 		return waitroom.None

@@ -52,6 +52,7 @@ func (a *Account) Scanned(r Response) (need int64) {
 func (a *Account) Restart() {
 	a.undecided = 0
 	a.held = 0
+	a.refilling = false
 }
 
 // GaveWay records that the partition has dropped its batches for another.
