@@ -310,12 +310,15 @@ func TestHeapBoundWhileBatchesWaitForMarkers(t *testing.T) {
 				}
 			})
 		}
-		failFrom(batches - 20)
+		failFrom(batches / 4)
 		c := env.Consumer(meter.opts(requireMarkers, rcconsumer.BufferBytes(limit))...)
-		// The room need not fill: later waits drop their batches for an earlier one, which then exceeds it and skims.
 		waiting := meter.live()
-		require.Greater(t, waiting, int64(rctest.MiB), "waiting")
-		require.LessOrEqual(t, waiting, int64(limit/2+limit/5), "waiting")
+		require.Greater(t, waiting, int64(batches/4*100_000), "one wait fits the room")
+		require.LessOrEqual(t, waiting, int64(limit/2+limit/5), "all waits together do not")
+
+		// Now none fits. Each drops its batches for the next, so the last one may skim with no batches left in memory.
+		failFrom(batches - 20)
+		require.LessOrEqual(t, meter.live(), int64(limit/2+limit/5), "skimming")
 
 		failFrom(2 * batches)
 		require.Less(t, meter.live(), int64(limit*12/10), "decided")
