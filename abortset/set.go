@@ -47,19 +47,26 @@ func (s *Set) Judge(b Batch) Verdict {
 	if len(s.pending) > 0 && (!s.ordered || s.pending[0].FirstOffset <= b.LastOffset) {
 		s.consumeUpTo(b.LastOffset)
 	}
+	if len(s.aborted) == 0 && int(b.Kind) < len(unlisted) {
+		return unlisted[b.Kind]
+	}
 	if b.Kind == Abort {
 		delete(s.aborted, b.ProducerID)
 	}
 	if b.Kind.isControl() {
 		return Control
 	}
-	if b.Kind == Transactional && b.ProducerID >= 0 && len(s.aborted) > 0 {
+	if b.Kind == Transactional && b.ProducerID >= 0 {
 		if _, aborted := s.aborted[b.ProducerID]; aborted {
 			return Drop
 		}
 	}
 	return Deliver
 }
+
+// unlisted has the verdict for each kind while no producer is aborted. Data and markers alternate at random in a log of
+// small transactions, so the CPU would mispredict a branch on the kind.
+var unlisted = [...]Verdict{Plain: Deliver, Transactional: Deliver, Commit: Control, Abort: Control, EmptyControl: Control, OtherControl: Control}
 
 // consumeUpTo consumes the entries that start at or below offset and marks
 // their producers as aborted.

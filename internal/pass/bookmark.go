@@ -90,7 +90,7 @@ func (l *txnLedger) skipAhead(h *abortset.Batch) {
 	}
 
 	l.dropReachedBookmarks()
-	l.retain(func(int64, txn) bool { return true }) // counts the memory of those producers
+	l.retain(func(txnRange) bool { return true }) // counts the memory of those producers
 }
 
 // gapFollows reports whether an offset gap is known between a batch and its marker, which has not been read.

@@ -45,6 +45,6 @@ func TestLedgerTellsProducersOfOneSlotApart(t *testing.T) {
 	for _, p := range []*producerTxns{first, second, first} {
 		require.Same(t, p, l.lookUp(p.id))
 	}
-	l.retain(func(int64, txn) bool { return false })
+	l.retain(func(txnRange) bool { return false })
 	require.Nil(t, l.lookUp(first.id))
 }

@@ -319,8 +319,7 @@ func (s *scratch) scan(o Options, records []byte, list []kmsg.FetchResponseTopic
 
 	all := scannedBatches{records: records, start: s.sizeOf(0, first), batches: s.batches[first:end], headers: s.headers[first:end], verdicts: verdicts[first:end]}
 	all.applyStated(&o, &res)
-	res.Kept = make([]Kept, all.count(&o, &res))
-	all.index(&o, &res, 0)
+	all.appendTo(&o, &res)
 	res.Anomalies = s.audit(&o, first, &all, anomalies)
 	return res
 }
@@ -343,30 +342,49 @@ func (s *scratch) readHeaders(o *Options, records []byte, next func([]byte) (bat
 			return err
 		}
 
-		h := abortset.Batch{BaseOffset: b.BaseOffset(), LastOffset: b.LastOffset(), ProducerID: b.ProducerID(), ProducerEpoch: b.ProducerEpoch(), Kind: dataKind(b)}
-		e := scanned{position: uint32(s.bytes), size: uint32(len(b.Bytes())), epoch: b.PartitionLeaderEpoch(), records: b.RecordCount(), compressed: b.Attributes()&codecBits != 0}
-		if h.BaseOffset <= last {
+		if b.BaseOffset() <= last {
 			// The CRC does not cover the base offset. A corrupt one would move the position back, and repeat records.
 			return offsetOrderError(b, last)
 		}
+		kind := dataKind(b)
 		if b.IsControl() {
 			s.controls++
-			if h.Kind, err = controlKind(b, o.ReadUncommitted); err != nil {
+			if kind, err = controlKind(b, o.ReadUncommitted); err != nil {
 				return err
 			}
-			if h.Kind == abortset.Abort {
+			if kind == abortset.Abort {
 				// An abort marker begins a new doubt, so doubtBefore must not stop before it.
 				s.lastAbort = len(s.headers)
 			}
 		}
 
-		s.bytes += int(e.size)
-		s.batches = append(s.batches, e)
-		s.headers = append(s.headers, h)
-		last = h.LastOffset
+		last = s.add(b, kind)
 		records = rest
 	}
 	return nil
+}
+
+// add appends a batch, and returns its last offset. It fills the elements in place: the CPU stalls at the copy of a
+// struct whose fields it has just stored.
+func (s *scratch) add(b batchdecode.Batch, kind abortset.Kind) (last int64) {
+	s.headers = append(s.headers, abortset.Batch{})
+	h := &s.headers[len(s.headers)-1]
+	h.BaseOffset = b.BaseOffset()
+	h.LastOffset = b.LastOffset()
+	h.ProducerID = b.ProducerID()
+	h.ProducerEpoch = b.ProducerEpoch()
+	h.Kind = kind
+
+	s.batches = append(s.batches, scanned{})
+	e := &s.batches[len(s.batches)-1]
+	e.position = uint32(s.bytes)
+	e.size = uint32(len(b.Bytes()))
+	e.epoch = b.PartitionLeaderEpoch()
+	e.records = b.RecordCount()
+	e.compressed = b.Attributes()&codecBits != 0
+
+	s.bytes += int(e.size)
+	return h.LastOffset
 }
 
 // extent must precede rebaseFirst. The undecided batches end at the fetch offset, and so do not count.

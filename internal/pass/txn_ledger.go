@@ -13,8 +13,7 @@ import (
 type ending uint8
 
 const (
-	stillOpen ending = iota
-	committed
+	committed ending = iota
 	aborted
 	markerGone // see MarkerEvidence
 )
@@ -99,29 +98,37 @@ func (l *txnLedger) observe(sb *scannedBatches) {
 
 // endIfShown ends a producer's open transaction if its next batch shows an end.
 func (l *txnLedger) endIfShown(p *producerTxns, h *abortset.Batch) {
-	t := txn{first: p.first, end: h.BaseOffset, unbrokenFrom: l.gapEnd, reportedAt: h.BaseOffset}
 	switch evidence := MarkerEvidenceOf(h, p.epoch, l.gapEnd > p.last); {
 	case evidence.Certain():
 		// If the transaction stayed open, the outcome of the producer's next one would decide its records.
+		t := p.endAt(h.BaseOffset, l.gapEnd)
 		t.ending = markerGone
 		t.evidence = evidence
 		// On a healthy log, compaction has removed the records too. So every copy of them must be read again before it
 		// counts as undecidable.
 		t.unbrokenFrom = t.end
 	case h.Kind == abortset.Commit:
-		t.ending = committed
+		p.endAt(h.BaseOffset, l.gapEnd).ending = committed
 	case h.Kind == abortset.Abort:
-		t.ending = aborted
-	default:
-		return
+		p.endAt(h.BaseOffset, l.gapEnd).ending = aborted
 	}
+}
 
+// endAt ends the open transaction at an offset, and returns its entry.
+func (p *producerTxns) endAt(end, unbrokenFrom int64) *txn {
 	p.hasOpen = false
-	if known := p.firstAfter(t.first); known < len(p.ended) { // after a restart
-		p.ended = slices.Replace(p.ended, known, p.firstAfter(t.end), t)
+	i := p.firstAfter(p.first)
+	if i < len(p.ended) { // it is known from before a restart
+		p.ended = slices.Replace(p.ended, i, p.firstAfter(end), txn{})
 	} else {
-		p.ended = append(p.ended, t)
+		p.ended = append(p.ended, txn{})
 	}
+	t := &p.ended[i]
+	t.first = p.first
+	t.end = end
+	t.unbrokenFrom = unbrokenFrom
+	t.reportedAt = end
+	return t
 }
 
 // lookUp returns the entry of a producer, or nil.
@@ -233,10 +240,10 @@ func (l *txnLedger) trim(below int64, limit int, keep *abortset.Batch) {
 	}
 	for round := range rounds {
 		shortest := int64(1) << (3 * round)
-		l.retain(func(producer int64, t txn) bool {
+		l.retain(func(t txnRange) bool {
 			// If the transaction of keep were forgotten, its wait would start over, and might never end.
-			needed := producer == keep.ProducerID && t.first <= keep.BaseOffset && keep.BaseOffset < t.end
-			long := t.end-t.first >= shortest || (t.ending == stillOpen && t.end-t.first >= shortest/openBonus)
+			needed := t.producer == keep.ProducerID && t.first <= keep.BaseOffset && keep.BaseOffset < t.end
+			long := t.end-t.first >= shortest || (t.open && t.end-t.first >= shortest/openBonus)
 			return needed || (long && t.end >= below)
 		})
 		if l.bytes <= limit+overlapBytes*min(l.overlap, maxOverlap) {
@@ -245,16 +252,22 @@ func (l *txnLedger) trim(below int64, limit int, keep *abortset.Batch) {
 	}
 }
 
+// txnRange has the offsets of a transaction. Unlike a txn, it is small enough to be passed in registers.
+type txnRange struct {
+	producer, first, end int64
+	open                 bool
+}
+
 // retain forgets the other transactions, and frees their memory.
-func (l *txnLedger) retain(keep func(producer int64, t txn) bool) {
+func (l *txnLedger) retain(keep func(txnRange) bool) {
 	const producerBytes = int(unsafe.Sizeof(producerTxns{})) + 64 // with its share of the map
 	l.peak = max(l.peak, len(l.producers))
 	l.bytes = 0
 	clear(l.recent[:])
 	open := 0
 	for id, p := range l.producers {
-		p.hasOpen = p.hasOpen && keep(id, txn{first: p.first, end: l.seen})
-		p.ended = slices.DeleteFunc(p.ended, func(t txn) bool { return !keep(id, t) })
+		p.hasOpen = p.hasOpen && keep(txnRange{producer: id, first: p.first, end: l.seen, open: true})
+		p.retainEnded(keep)
 		if len(p.ended) < cap(p.ended)/4 {
 			p.ended = slices.Clone(p.ended)
 		}
@@ -274,4 +287,19 @@ func (l *txnLedger) retain(keep func(producer int64, t txn) bool) {
 		l.producers = maps.Collect(maps.All(l.producers))
 		l.peak = 0
 	}
+}
+
+// retainEnded usually keeps all, so it copies no element before the first that goes, as slices.DeleteFunc would.
+func (p *producerTxns) retainEnded(keep func(txnRange) bool) {
+	for i := range p.ended {
+		if !keep(p.rangeOf(&p.ended[i])) {
+			rest := slices.DeleteFunc(p.ended[i:], func(t txn) bool { return !keep(p.rangeOf(&t)) })
+			p.ended = p.ended[:i+len(rest)]
+			return
+		}
+	}
+}
+
+func (p *producerTxns) rangeOf(t *txn) txnRange {
+	return txnRange{producer: p.id, first: t.first, end: t.end}
 }

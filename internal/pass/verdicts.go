@@ -76,13 +76,6 @@ func (sb *scannedBatches) clone(memory int) scannedBatches {
 	}
 }
 
-// appendTo adds the batches to a result that may have earlier ones.
-func (sb *scannedBatches) appendTo(o *Options, r *Result) {
-	earlier := len(r.Kept)
-	r.Kept = append(r.Kept, make([]Kept, sb.count(o, r))...)
-	sb.index(o, r, earlier)
-}
-
 // auditInto checks the markers among the batches against the verdicts of earlier ones.
 func (sb *scannedBatches) auditInto(audit *Audit, r *Result) {
 	for i := range sb.headers {
@@ -98,70 +91,74 @@ func (sb *scannedBatches) auditInto(audit *Audit, r *Result) {
 	}
 }
 
-// shouldKeep reports whether the batch may hold records to deliver.
-func shouldKeep(o *Options, b *scanned, v abortset.Verdict) bool {
-	keptMarker := v == abortset.Control && o.KeepControl
-	return b.records != 0 && (v == abortset.Deliver || keptMarker)
-}
-
-// count sets the statistics of r and returns the number of batches to keep.
-func (sb *scannedBatches) count(o *Options, r *Result) (kept int) {
+// appendTo adds the batches to a result that may have earlier ones, and advances r.Next past them.
+func (sb *scannedBatches) appendTo(o *Options, r *Result) {
+	r.Kept = slices.Grow(r.Kept, sb.mostKept(o))
+	at := sb.start
 	for i, v := range sb.verdicts {
-		b := &sb.batches[i]
+		b, h := &sb.batches[i], &sb.headers[i]
+		encoded := sb.records[at : at+int(b.size)]
 		switch v {
+		case abortset.Deliver:
+			r.keep(o, b, h.LastOffset, encoded, false)
+		case abortset.Control:
+			r.Counts.ControlBatches++
+			r.Markers.add(h.Kind)
+			if o.KeepControl {
+				r.keep(o, b, h.LastOffset, encoded, true)
+			}
 		case abortset.Drop:
 			r.Counts.AbortedBatches++
 			r.Counts.AbortedRecords += int64(b.records)
 			r.Counts.AbortedBytes += int64(b.size)
-		case abortset.Control:
-			r.Counts.ControlBatches++
-			r.Markers.add(sb.headers[i].Kind)
-		case abortset.Deliver:
-		}
-
-		if shouldKeep(o, b, v) {
-			kept++
-
-			// A message in format v0 or v1 has a count of -1, and is decoded by itself because its size is unknown.
-			// Only v2 batches are a reason to decode ahead.
-			if b.compressed && b.records > 0 {
-				r.CompressedBytes += int(b.size)
+			if o.Aborted {
+				r.Aborted = append(r.Aborted, batchdecode.Restore(encoded))
 			}
-		}
-	}
-	return kept
-}
-
-// index fills r.Kept from index kept on, for as many batches as count returned, and r.Aborted. It
-// advances r.Next past the batches.
-//
-// It assigns fields individually because copying a struct would trigger the
-// garbage collector's bulk write barrier.
-func (sb *scannedBatches) index(o *Options, r *Result, kept int) {
-	at := sb.start
-	for i, v := range sb.verdicts {
-		b, last := &sb.batches[i], sb.headers[i].LastOffset
-		switch {
-		case shouldKeep(o, b, v):
-			k := &r.Kept[kept]
-			k.From = r.Next
-			k.EpochBefore = r.NextEpoch
-			k.Epoch = b.epoch
-			k.Last = last
-			k.Records = b.records
-			k.Compressed = b.compressed
-			k.Control = v == abortset.Control
-			k.skipCRC = o.SkipCRC
-			k.Batch = batchdecode.Restore(sb.records[at : at+int(b.size)])
-			kept++
-		case v == abortset.Drop && o.Aborted:
-			r.Aborted = append(r.Aborted, batchdecode.Restore(sb.records[at:at+int(b.size)]))
 		}
 
 		// Aborted, empty and control batches advance the offset too, or a response with only those would repeat
 		// forever.
-		r.Next = last + 1
+		r.Next = h.LastOffset + 1
 		r.NextEpoch = b.epoch
 		at += int(b.size)
+	}
+}
+
+// mostKept returns an upper bound on the number of batches to keep.
+func (sb *scannedBatches) mostKept(o *Options) (n int) {
+	if o.KeepControl {
+		return len(sb.verdicts)
+	}
+	for _, v := range sb.verdicts {
+		if v == abortset.Deliver {
+			n++
+		}
+	}
+	return n
+}
+
+// keep adds the batch at r.Next to r.Kept, which has the capacity, unless compaction has emptied it.
+//
+// It assigns fields individually because copying a struct would trigger the garbage collector's bulk write barrier.
+func (r *Result) keep(o *Options, b *scanned, last int64, encoded []byte, control bool) {
+	if b.records == 0 {
+		return
+	}
+	r.Kept = r.Kept[:len(r.Kept)+1]
+	k := &r.Kept[len(r.Kept)-1]
+	k.Batch = batchdecode.Restore(encoded)
+	k.From = r.Next
+	k.EpochBefore = r.NextEpoch
+	k.Epoch = b.epoch
+	k.Last = last
+	k.Records = b.records
+	k.Compressed = b.compressed
+	k.Control = control
+	k.skipCRC = o.SkipCRC
+
+	// A message in format v0 or v1 has a count of -1, and is decoded by itself because its size is unknown.
+	// Only v2 batches are a reason to decode ahead.
+	if b.compressed && b.records > 0 {
+		r.CompressedBytes += int(b.size)
 	}
 }
