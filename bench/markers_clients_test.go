@@ -1,6 +1,7 @@
 package bench
 
 import (
+	"bytes"
 	"encoding/json"
 	"flag"
 	"fmt"
@@ -22,7 +23,7 @@ import (
 
 // The benchmarks of markers run each client in a process, so that it has a CPU time of its own.
 
-var control = flag.String("control", "", "a checkout of another commit, which the benchmarks of markers measure too")
+var control = flag.String("control", "", "a checkout of another commit, which the benchmarks of markers and interfaces measure too")
 
 // timedClient is a way to read a topic. kgo is the first of each list.
 type timedClient struct {
@@ -63,7 +64,7 @@ func timedClients(b *testing.B, kinds ...string) []timedClient {
 // timedRead is the task of a timedClient.
 type timedRead struct {
 	broker, topic, clientID string
-	delay                   time.Duration // of each request; rcc needs one, because only the proxy counts its download
+	delay                   time.Duration // of each request; only the proxy counts rcc's download
 	bandwidth               float64       // in bytes a second, or 0
 	records                 int
 	partitions              int32
@@ -93,7 +94,7 @@ func (c timedClient) read(b *testing.B, r timedRead) measures {
 	args := []string{"-client", c.kind, "-broker", r.broker, "-topic", r.topic, "-id", r.clientID, "-records", strconv.Itoa(r.records), fmt.Sprint("-ages=", r.tails)}
 	args = append(args, fmt.Sprint("-partitions=", r.partitions))
 	if c.kind == "rcc" {
-		args = []string{"consume", r.topic, "-b", r.broker, "-q", "-n", strconv.Itoa(r.records), "-f", `%h{%k}\n`}
+		args = []string{"consume", r.topic, "-b", r.broker, "-q", "-n", strconv.Itoa(r.records), "-f", `%p\n`}
 	}
 	cmd := exec.CommandContext(b.Context(), c.program, args...)
 	cmd.Stderr = os.Stderr
@@ -108,8 +109,10 @@ func (c timedClient) read(b *testing.B, r timedRead) measures {
 		m["s"] = time.Since(began).Seconds()
 	}
 	if c.kind == "rcc" {
-		assert.Len(b, output, r.records)
-		m["MB"] = float64(proxy.Fetched()) / 1e6
+		assert.Equal(b, r.records, bytes.Count(output, []byte("\n")))
+		if proxy != nil {
+			m["MB"] = float64(proxy.Fetched()) / 1e6
+		}
 	} else {
 		assert.NoError(b, json.Unmarshal(output, &m))
 	}

@@ -1,4 +1,4 @@
-// Timed reads a number of records from the start of a topic, for the benchmarks of markers, and prints a JSON report.
+// Timed reads a number of records from the start of a topic, for the benchmarks of markers and interfaces, and prints a JSON report.
 // It imports only packages that were released, so that it builds against an earlier release too.
 package main
 
@@ -22,6 +22,7 @@ import (
 	"example.com/readcommitted/bench/internal/usage"
 	"example.com/readcommitted/rcconsumer"
 	"example.com/readcommitted/rckafkago"
+	"example.com/readcommitted/rcworker"
 )
 
 // meter counts the traffic and the records of a client.
@@ -97,6 +98,25 @@ func (m *meter) readEach(config kafka.ReaderConfig, opts []kgo.Opt, records int)
 	return errors.Join(errs...)
 }
 
+// work runs a worker with a handler that takes no time.
+func (m *meter) work(opts []kgo.Opt, records int) error {
+	ctx, stop := context.WithCancel(context.Background())
+	defer stop()
+	var handled atomic.Int64
+	worker, err := rcworker.New(rcworker.Config{Handle: func(context.Context, *kgo.Record) error {
+		if handled.Add(1) == int64(records) {
+			stop()
+		}
+		return nil
+	}}, opts...)
+	if err != nil {
+		return err
+	}
+	err = worker.Run(ctx)
+	m.records = int(handled.Load())
+	return err
+}
+
 func (m *meter) read(client, broker, topic, clientID string, records int) error {
 	shared := []kgo.Opt{kgo.ClientID(clientID), kgo.Dialer(m.dial), kgo.WithHooks(m)}
 	opts := append(slices.Clone(shared), kgo.SeedBrokers(broker), kgo.ConsumeTopics(topic), kgo.FetchIsolationLevel(kgo.ReadCommitted()))
@@ -118,6 +138,8 @@ func (m *meter) read(client, broker, topic, clientID string, records int) error 
 		return err
 	case "readers":
 		return m.readEach(kafka.ReaderConfig{Brokers: []string{broker}, Topic: topic, MaxBytes: 10e6}, shared, records)
+	case "rcworker":
+		return m.work(append(opts, kgo.ConsumerGroup(clientID)), records)
 	case "required":
 		opts = append(opts, rcconsumer.RequireMarkers())
 	case "512MiB":
@@ -132,7 +154,7 @@ func (m *meter) read(client, broker, topic, clientID string, records int) error 
 
 func main() {
 	var m meter
-	client := flag.String("client", "rc", "kgo, rc, required, 512MiB, rckafkago or readers")
+	client := flag.String("client", "rc", "kgo, rc, required, 512MiB, rcworker, rckafkago or readers")
 	broker := flag.String("broker", "", "a seed address")
 	topic := flag.String("topic", "", "the topic")
 	clientID := flag.String("id", "timed", "the client ID, and any group")
