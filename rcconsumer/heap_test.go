@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"math/rand/v2"
 	"runtime"
+	"runtime/debug"
 	"testing"
 	"time"
 
@@ -324,5 +325,36 @@ func TestHeapBoundWhileBatchesWaitForMarkers(t *testing.T) {
 		require.Less(t, meter.live(), int64(limit*12/10), "decided")
 		new(rctest.OrderCheck).ReadTo(t, c, partitions*batches)
 		require.Less(t, meter.live(), int64(rctest.MiB), "returned")
+	})
+}
+
+// The transactions of two producers overlap, so most copies are decided in parts, by different responses.
+func TestReuseRecordsReusesTheCopiesOfWaitingBatches(t *testing.T) {
+	const batches, size, perTxn = 1200, 10_000, 30
+	defer debug.SetGCPercent(debug.SetGCPercent(-1)) // a collection empties the free lists
+	rctest.WithSerialEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
+		var log batchtest.Log
+		for i := range int64(batches) {
+			log = append(log, recordOf(int64(len(log)), i%2).Size(size))
+			if (i/2+i%2*perTxn/2+1)%perTxn == 0 || i >= batches-2 {
+				log = append(log, batchtest.Commit(int64(len(log)), i%2))
+			}
+		}
+		env.Stub(0, log...)
+		c := env.Consumer(kgo.ConsumeTopics(rctest.Topic), rcconsumer.ReuseRecords(), kgo.FetchMaxPartitionBytes(100_000), rcconsumer.PrefetchBytes(rctest.MiB))
+
+		addresses := make(map[*byte]bool)
+		for read := 0; read < batches; {
+			fetches := c.PollRecords(t.Context(), 7)
+			require.NoError(t, fetches.Err())
+			env.Sleep(time.Millisecond) // the fetcher goes on while the application has the records
+			for r := range fetches.RecordsAll() {
+				text := append(batchtest.Value(r.Offset), ' ')
+				require.True(t, bytes.Equal(bytes.Repeat(text, size)[:size], r.Value), "offset %d", r.Offset)
+				addresses[&r.Value[0]] = true
+				read++
+			}
+		}
+		require.Less(t, len(addresses), batches/2)
 	})
 }

@@ -408,7 +408,7 @@ func (w *MarkerWait) scan(s *scratch, o *Options, records []byte, list []kmsg.Fe
 	if lookedAhead && !res.Wait.reread {
 		w.keepUnstable(&view, room)
 	}
-	if waits && (!keeps || w.hold(&tail, room, tail.start-response.start)) {
+	if waits && (!keeps || w.hold(o, &tail, room, tail.start-response.start)) {
 		w.readOn()
 	} else {
 		// Any copies that remain cannot be decided as they are, so the next Fetch must begin at res.Next.
@@ -563,7 +563,7 @@ func (w *MarkerWait) readOn() {
 
 // hold copies the undecided tail of a response if that is of use. decidedBytes is the size of the batches before
 // it. hold returns false if the tail is to be fetched again at once.
-func (w *MarkerWait) hold(tail *scannedBatches, room, decidedBytes int) (readsOn bool) {
+func (w *MarkerWait) hold(o *Options, tail *scannedBatches, room, decidedBytes int) (readsOn bool) {
 	seenBeyond := w.ledger.seen != tail.end() || w.ledger.bookmarkOf(&w.head) != nil
 	mustReread := w.gapFollows(&w.head) && (w.limit == nil || seenBeyond)
 	if mustReread {
@@ -574,7 +574,7 @@ func (w *MarkerWait) hold(tail *scannedBatches, room, decidedBytes int) (readsOn
 
 	w.copying = !mustReread && tail.copyMemory() <= room
 	if w.copying {
-		w.addCopy(tail)
+		w.addWaiting(new(tail.clone(o.Memory)))
 		return true
 	}
 
@@ -582,7 +582,7 @@ func (w *MarkerWait) hold(tail *scannedBatches, room, decidedBytes int) (readsOn
 		// The request was sized for the room, which can have shrunk since. Any batch that is not kept now is
 		// downloaded a third time.
 		if fitting, _ := tail.split(tail.countFitting(room)); len(fitting.headers) > 0 {
-			w.addCopy(&fitting)
+			w.addWaiting(new(fitting.clone(o.Memory)))
 		}
 	}
 
@@ -590,10 +590,6 @@ func (w *MarkerWait) hold(tail *scannedBatches, room, decidedBytes int) (readsOn
 	// its marker, unless that is beyond the LSO or an earlier read has found none. A tail that is the whole
 	// response would be fetched forever.
 	return tail.size() >= decidedBytes/2 || !w.hasStableRecords(tail.end()) || seenBeyond
-}
-
-func (w *MarkerWait) addCopy(sb *scannedBatches) {
-	w.addWaiting(new(sb.clone(sb.copyMemory())))
 }
 
 func (w *MarkerWait) addWaiting(copied *scannedBatches) {

@@ -19,6 +19,7 @@ import (
 
 	"example.com/readcommitted/abortset"
 	"example.com/readcommitted/batchdecode"
+	"example.com/readcommitted/internal/recycle"
 	"example.com/readcommitted/internal/stated"
 )
 
@@ -52,6 +53,9 @@ type Options struct {
 	// Wait, unless it is nil, decides in place of the list and Hold. The response was fetched at its FetchOffset.
 	Wait  *MarkerWait
 	Input WaitInput
+	// Memory is that of the response, if it is reusable. Wait then reuses that of its copies too, and Result.Kept is
+	// valid only while Memory has a reference.
+	Memory *recycle.Buffer
 }
 
 // FetchOffset returns the offset at which the response was fetched.

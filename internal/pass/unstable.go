@@ -50,7 +50,7 @@ func (u *unstableCopies) add(sb *scannedBatches, fetchOffset int64, room int) {
 	if fetchOffset > u.end() || len(added.headers) == 0 || memory > room {
 		return
 	}
-	added = added.clone(memory)
+	added = added.clone(nil) // take may split it, and a buffer can have only one owner
 	added.unlisted = true
 	u.copies = append(u.copies, added)
 	u.bytes += memory

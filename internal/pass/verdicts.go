@@ -7,6 +7,7 @@ import (
 
 	"example.com/readcommitted/abortset"
 	"example.com/readcommitted/batchdecode"
+	"example.com/readcommitted/internal/recycle"
 )
 
 // scannedBatches holds consecutive batches of a scan. The last three slices have one element per batch.
@@ -20,7 +21,8 @@ type scannedBatches struct {
 	verdicts []abortset.Verdict
 
 	// Only for a copy:
-	unlisted     bool // it is from a look-ahead, so its verdicts mean nothing
+	buffer       *recycle.Buffer // has records, if they are reusable
+	unlisted     bool            // it is from a look-ahead, so its verdicts mean nothing
 	waitingSince time.Time
 }
 
@@ -63,15 +65,17 @@ func (sb *scannedBatches) split(n int) (first, rest scannedBatches) {
 // slice returns the batches between two indexes. start is the position of the first in records.
 func (sb *scannedBatches) slice(from, to, start int) scannedBatches {
 	return scannedBatches{
-		records: sb.records, start: start, memory: sb.memory, unlisted: sb.unlisted, waitingSince: sb.waitingSince,
+		records: sb.records, start: start, memory: sb.memory, buffer: sb.buffer, unlisted: sb.unlisted, waitingSince: sb.waitingSince,
 		batches: sb.batches[from:to], headers: sb.headers[from:to], verdicts: sb.verdicts[from:to],
 	}
 }
 
 // clone returns a copy that refers neither to the response nor to the scanner, whose memory may be reused.
-func (sb *scannedBatches) clone(memory int) scannedBatches {
+// If response is not nil, the copy has a buffer of the same pool.
+func (sb *scannedBatches) clone(response *recycle.Buffer) scannedBatches {
+	records, buffer := response.Copy(sb.records[sb.start : sb.start+sb.size()])
 	return scannedBatches{
-		records: slices.Clone(sb.records[sb.start : sb.start+sb.size()]), memory: memory,
+		records: records, buffer: buffer, memory: sb.copyMemory(),
 		batches: slices.Clone(sb.batches), headers: slices.Clone(sb.headers), verdicts: slices.Clone(sb.verdicts),
 	}
 }

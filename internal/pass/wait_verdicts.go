@@ -57,8 +57,9 @@ func (w *MarkerWait) decide(o *Options, fresh *scannedBatches, r *listedResponse
 		if w.limit != nil && w.limit.listsUsed && o.Audit != nil {
 			decided.auditInto(o.Audit, res)
 		}
-		if sb != fresh {
+		if sb != fresh && len(decided.headers) > 0 {
 			res.Wait.Released += sb.start - decided.start
+			o.Memory.Keep(sb.buffer) // res refers to it
 		}
 
 		switch {
@@ -78,6 +79,7 @@ func (w *MarkerWait) decide(o *Options, fresh *scannedBatches, r *listedResponse
 			return false
 		default:
 			w.copyBytes -= sb.memory
+			sb.buffer.Release()
 			w.waiting = slices.Delete(w.waiting, 0, 1)
 		}
 	}

@@ -2,6 +2,8 @@ package recycle
 
 import (
 	"math/bits"
+	"slices"
+	"sync"
 	"sync/atomic"
 )
 
@@ -15,11 +17,15 @@ type Buffers struct {
 }
 
 // Buffer is a reference-counted byte slice. If a reference is never released,
-// the garbage collector frees the buffer. Its methods do nothing on nil.
+// the garbage collector frees the buffer. Nil stands for memory that is not reused.
 type Buffer struct {
 	Bytes []byte
 	refs  atomic.Int32
+	pool  *Buffers
 	list  *List[Buffer]
+
+	mu   sync.Mutex
+	kept []*Buffer // see Keep
 }
 
 // Get returns a buffer of size bytes with undefined contents and one reference.
@@ -29,11 +35,33 @@ func (p *Buffers) Get(size int32) *Buffer {
 	b := list.Get()
 	if b.list == nil {
 		b.Bytes = make([]byte, size|(1<<shift-1))
+		b.pool = p
 		b.list = list
 	}
 	b.Bytes = b.Bytes[:size]
 	b.refs.Store(1)
 	return b
+}
+
+// Copy returns a copy of src, in a buffer of b's pool with one reference. If b is nil, so is that buffer.
+func (b *Buffer) Copy(src []byte) ([]byte, *Buffer) {
+	if b == nil {
+		return slices.Clone(src), nil
+	}
+	copied := b.pool.Get(int32(len(src)))
+	copy(copied.Bytes, src)
+	return copied.Bytes, copied
+}
+
+// Keep adds a reference to other, which lasts as long as any to b. If b is nil, it lasts forever. The caller must
+// have a reference to both.
+func (b *Buffer) Keep(other *Buffer) {
+	other.Retain()
+	if b != nil && other != nil {
+		b.mu.Lock()
+		defer b.mu.Unlock()
+		b.kept = append(b.kept, other)
+	}
 }
 
 // Retain adds a reference.
@@ -45,10 +73,15 @@ func (b *Buffer) Retain() {
 
 // Release drops a reference. The last one returns the buffer to its pool.
 func (b *Buffer) Release() {
-	if b != nil && b.refs.Add(-1) == 0 {
-		Poison(b.Bytes)
-		b.list.Put(b)
+	if b == nil || b.refs.Add(-1) != 0 {
+		return
 	}
+	for _, other := range b.kept {
+		other.Release()
+	}
+	b.kept = nil
+	Poison(b.Bytes)
+	b.list.Put(b)
 }
 
 // PoisonByte is the value that Poison writes.

@@ -40,3 +40,26 @@ func TestIdleBufferIsCollected(t *testing.T) {
 	require.Nil(t, idle.Value())
 	require.Len(t, pool.Get(1000).Bytes, 1000)
 }
+
+func TestKeptCopyLastsAsLongAsItsKeepers(t *testing.T) {
+	var pool Buffers
+	first, second := pool.Get(10), pool.Get(10)
+	copied, buffer := first.Copy([]byte("waiting batches"))
+	first.Keep(buffer)
+	second.Keep(buffer)
+	buffer.Release()
+
+	second.Release()
+	require.NotSame(t, buffer, pool.Get(int32(len(copied))))
+	require.Equal(t, "waiting batches", string(copied))
+	first.Release()
+	require.Same(t, buffer, pool.Get(int32(len(copied))))
+}
+
+func TestCopyThatNilKeepsIsNeverReused(t *testing.T) {
+	var pool Buffers
+	copied, buffer := pool.Get(10).Copy([]byte("waiting batches"))
+	(*Buffer)(nil).Keep(buffer)
+	buffer.Release()
+	require.NotSame(t, buffer, pool.Get(int32(len(copied))))
+}

@@ -233,6 +233,7 @@ func (p *State) scanLocked(pr *Response) (result FetchResult, extent readahead.E
 	o := p.passOptionsLocked()
 	if o.Wait != nil {
 		o.Input = p.waitInputLocked(pr)
+		o.Memory = pr.Lease.Buffer
 	}
 	res := pr.Scanner.Scan(o, pr.Part.RecordBatches, pr.Part.AbortedTransactions)
 	p.stats.AddScan(res.Counts, len(pr.receivedRecords()))
