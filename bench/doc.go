@@ -7,5 +7,5 @@
 // cmd/worker compares rcworker with other ways to handle records concurrently, and the
 // one in cmd/bulk its batches with those of a poll loop.
 //
-// See docs/performance.md in the repository for the method and results.
+// README.md has the method, and docs/performance.md in the repository the main results.
 package bench

@@ -40,7 +40,7 @@
 // A Fetch that races with Kafka's cleaner can jump over records, so a gap at the
 // start of a response is confirmed by a second request.
 //
-// The list decides only a transaction whose marker is missing, or is more than 32 MiB
+// The list decides only a transaction whose marker is lost, or is more than 32 MiB
 // or 5 s of its own download away. A wrong list can then leak aborted records or skip committed ones.
 // [RequireMarkers] removes those limits, and [TrustAbortedList] the wait. If the log
 // proves that a marker was never written, the consumer looks the outcome up in
@@ -48,8 +48,8 @@
 //
 // In any case, a batch belongs to its producer's next marker in the log. That can be
 // the wrong marker if the replica has lost one, if the batch arrived after its own, or
-// if the topic is recreated on brokers before Kafka 3.1. docs/consumer.md#limits has
-// the result of each known fault.
+// if the topic is recreated on brokers before Kafka 3.1. docs/markers.md has
+// the result of each common fault.
 //
 // The position advances past a record only if a complete, valid batch ends at or
 // after it, or through a seek or an offset reset. A reset is reported.
@@ -66,6 +66,36 @@
 //
 // [New] describes the rare cases: offsets outside the log, recreated topics,
 // unresponsive brokers and undetected corruption.
+//
+// # The limits of the wait for a marker
+//
+// Both limits count from the transaction's first waiting batch. Neither applies within
+// its first [ReplicaFetchBytes], while there is more to read below the LSO. A transaction
+// that a list names as aborted waits too, because it may have committed without a marker.
+//
+// No time counts during a pause or an outage, while the partition waits for room, or for a
+// second read to an end that it has seen. A slow response counts for at most 2 s per MiB,
+// and other consumers on the same link do not slow the clock. The time carries over to the
+// partition's next assignment in the same consumer, and starts over under a new leader epoch.
+//
+// A marker that was never written shows by the producer's next data, which has another epoch.
+// That must come within the limits, and without an offset gap before it. The lookup of the
+// outcome has its own connections, and a process makes it once for each transaction. It also
+// reads the partition again up to the producer's next marker, for at most 128 MiB.
+//
+// # Rare faults of a broker
+//
+//   - A corrupt batch precedes the marker of an omitted transaction: its records leak.
+//     With [RequireMarkers], they wait for a repair, with a [BatchError].
+//   - A list stays wrong, and compaction has removed offsets between the records and their
+//     marker: the list decides, with a warning. With RequireMarkers, the partition is held.
+//   - The LSO passes an open transaction: after the wait, its records are returned, although
+//     they may abort. With RequireMarkers, they wait, and Health reports [CauseNoMarker].
+//   - A marker is lost, and no later marker of its producer is left: the partition is
+//     blocked, as by an open transaction.
+//   - A batch arrives after its abort marker, as brokers before Kafka 3.6 allow: if the
+//     producer's next data has another epoch, that looks like a marker that was never written.
+//     Otherwise its next marker decides. With RequireMarkers, compaction can then cause a hold.
 //
 // # Differences from kgo
 //

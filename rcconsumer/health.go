@@ -131,16 +131,19 @@ const (
 	// it.
 	CauseLeader Cause = "leader_unknown"
 	// CauseGroup means that joining the group fails, or that the coordinator is
-	// unavailable or does not respond to heartbeats.
+	// unavailable or does not respond to heartbeats. With fewer brokers than
+	// offsets.topic.replication.factor, no group ever starts.
 	CauseGroup Cause = "group_failing"
-	// CauseGroupOffsets means that the committed offsets cannot be fetched.
+	// CauseGroupOffsets means that the committed offsets cannot be fetched, perhaps
+	// because a transaction has some pending.
 	CauseGroupOffsets Cause = "group_offsets_failing"
 	// CauseCommit means that commits fail and uncommitted offsets remain.
 	CauseCommit Cause = "commit_failing"
 	// CauseListOffsets means that ListOffsets or OffsetForLeaderEpoch requests
 	// fail.
 	CauseListOffsets Cause = "list_offsets_failing"
-	// CauseFetch means that Fetch fails with an error that no other cause covers.
+	// CauseFetch means that Fetch fails with an error that no other cause covers. With
+	// [RequireMarkers], that includes a Fetch at read_uncommitted for a marker that records wait for.
 	CauseFetch Cause = "fetch_failing"
 	// CauseUnreadable means that fetched data is corrupt or unsupported. The
 	// consumer keeps retrying.

@@ -13,6 +13,12 @@ import (
 // log has their offsets. A start option, a seek to an offset that is known to be gone or that no poll has
 // returned, and the expiry of a fully read log are no such event. A repeated seek to an expired offset
 // looks like a retry, and can count as one event.
+//
+// If retention deletes unread records after the consumer has fetched some, it moves to the log start. If that
+// happens earlier, as while the service is stopped, or to a record that is retried with SetOffsets, it follows
+// kgo.ConsumeResetOffset. After a truncation it resumes at the diverging offset. A pattern's deleted topic is dropped,
+// and a later one of that name is read. [HookOffsetReset] reports each reset.
+//
 // docs/runbook.md has the remedies. Later versions may add causes.
 type LossCause string
 

@@ -35,7 +35,7 @@ func (r *reporter) whyTrusted() string {
 	if r.cfg.trustAbortedList {
 		return ", because TrustAbortedList is set"
 	}
-	return ", because it had stopped waiting for the marker (docs/consumer.md#limits)"
+	return ", because it had stopped waiting for the marker (docs/markers.md#limits)"
 }
 
 func (r *reporter) anomaly(a Anomaly) {
@@ -81,7 +81,7 @@ func (r *reporter) entryOnce(message string, entry stated.Outcome) {
 // missingMarker limits its lines also with a logger, because an old cleaner may have removed every marker of a topic.
 func (r *reporter) missingMarker(a Anomaly) {
 	const subject = "missing marker"
-	message := "a transaction's marker is missing, so the broker's list of aborted transactions has decided it (docs/consumer.md#limits)"
+	message := "a transaction's marker is missing, so the broker's list of aborted transactions has decided it (docs/markers.md#limits)"
 	keyvals := []any{"topic", a.Topic, "partition", a.Partition, "offset", a.Offset, "producer_id", a.ProducerID, "detail", a.Detail}
 	switch {
 	case !r.hasLogger():

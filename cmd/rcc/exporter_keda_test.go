@@ -27,7 +27,7 @@ func kedaQueries(t *testing.T) (long, short string) {
 }
 
 func TestManualHasTheTestedKEDAQueries(t *testing.T) {
-	manual, err := os.ReadFile("../../docs/exporter.md")
+	manual, err := os.ReadFile("alerts/keda.md")
 	require.NoError(t, err)
 	unindent := func(text string) string { return strings.Join(strings.Fields(text), " ") }
 	long, short := kedaQueries(t)

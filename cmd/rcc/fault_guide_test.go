@@ -35,7 +35,7 @@ func TestRealFaultGuideEndsTheLeaks(t *testing.T) {
 	for range 12 {
 		topics = append(topics, c.Topic(t, kafkatest.TopicConfig{Replication: 3}))
 	}
-	o := newOperator(t, c, "../../docs/kafka-faults.md")
+	o := newOperator(t, c, "../../docs/kafka-faults.md", "../../docs/reproducers/omitted/HealthyLeader.md")
 	o.load = startBurstLoad(t, c, topics)
 	o.rebuild(topics[0])
 	for i, topic := range topics { // a faulty replica leads, and half of the topics have no healthy one
@@ -61,7 +61,7 @@ func TestRealFaultGuideEndsTheLeaks(t *testing.T) {
 	require.ElementsMatch(t, []int32{2, 3}, c.Partition(t, topics[1], 0).Replicas, "an old audit moves no replica")
 }
 
-// operator runs the page's blocks of commands in bash.
+// operator runs the pages' blocks of commands in bash.
 type operator struct {
 	t       *testing.T
 	cluster *kafkatest.Cluster
@@ -85,13 +85,16 @@ kafka-reassign-partitions.sh() { tool reassign.ReassignPartitionsCommand "$@"; }
 systemctl() { echo "systemctl $1"; read -r; }
 `
 
-func newOperator(t *testing.T, c *kafkatest.Cluster, path string) *operator {
+func newOperator(t *testing.T, c *kafkatest.Cluster, paths ...string) *operator {
 	java, classPath, err := localkafka.Java(t.Context(), localkafka.DefaultVersion)
 	require.NoError(t, err)
-	page := readManualPage(t, path)
+	var texts []string
+	for _, path := range paths {
+		texts = append(texts, readManualPage(t, path).text)
+	}
 	return &operator{
 		t: t, cluster: c, dir: t.TempDir(), host: c.Local().Node(0),
-		blocks: captures(regexp.MustCompile("(?s)```sh\n(.*?)```"), page.text),
+		blocks: captures(regexp.MustCompile("(?s)```sh\n(.*?)```"), texts...),
 		env:    append(os.Environ(), "JAVA="+java, "CLASSPATH="+classPath, "RCC_BROKERS="+strings.Join(c.Addrs(), ",")),
 	}
 }

@@ -13,8 +13,10 @@ import (
 // helpTopics are the pages of "rcc help TOPIC". They are not cobra commands, so that
 // "rcc TOPIC" is a usage error like any other unknown command.
 var helpTopics = []struct{ name, summary, text string }{
+	{"dialects", "harmless differences from Apache Kafka", dialectsHelp},
 	{"exit-codes", "exit codes, their special cases, and signals", exitCodesHelp},
 	{"internal-topics", "which commands can make Kafka create a topic", internalTopicsHelp},
+	{"limits", "input limits, fetch sizes, timeouts and quotas", limitsHelp},
 	{"output", "stdout, stderr and the debug log", outputHelp},
 	{"properties", "brokers, TLS, SASL and other client properties", propertiesHelp},
 	{"syntax", "durations, rates and repeated flags", syntaxHelp},
@@ -67,7 +69,29 @@ and -X sets one. Both accept librdkafka and Java names. -b overrides -X, which
 overrides -F, which overrides RCC_BROKERS. Keep secrets in a file with mode
 0600, because other users can see command lines.
 
-A file's keys decide what backslashes mean: docs/security.md#file-syntax.
+A file may be in UTF-8, ISO-8859-1, or UTF-16 with a byte order mark. Quotes and
+a trailing # comment are part of the value, and -X values are literal. A file's
+keys decide what a backslash means. Each example is the password ab\tcd:
+  - kcat's file has a librdkafka key such as sasl.password, and only key=value
+    lines that kcat reads. A backslash is literal, except in \: and \=. Write
+    sasl.password=ab\tcd.
+  - Java's file has a Java key such as sasl.jaas.config or
+    ssl.truststore.location, and no librdkafka key. It reads as in
+    java.util.Properties, and JAAS strings are unescaped once more. Write
+    password="ab\\\\tcd", and C:/certs/ca.pem for C:\certs\ca.pem.
+  - Any other file has Java's escapes and line continuation, and any other
+    backslash is literal. Write sasl.password=ab\\tcd.
+
+Inline PEM may use \n for line breaks. An address may have a scheme such as
+SASL_SSL://, which sets security.protocol if that is unset. Kafka's environment,
+file and directory config providers work, with their parameters
+allowlist.pattern and allowed.paths.
+
+These apply with consume -g: session.timeout.ms, heartbeat.interval.ms,
+max.poll.interval.ms, enable.auto.commit, auto.commit.interval.ms,
+partition.assignment.strategy, group.protocol, group.remote.assignor and
+group.instance.id. In place of group.id and auto.offset.reset, use -g and
+--from.
 
 Examples:
   rcc consume orders -b kafka-1:9093 -F client.properties
@@ -85,7 +109,7 @@ Examples:
 If the brokers' replica.fetch.max.bytes was ever raised, pass its highest value
 to lag and exporter, or they can take aborted records for committed ones.
 consume needs it only if that many bytes can exceed a limit of its wait for a
-marker. See docs/consumer.md#omitted-transactions.
+marker. See docs/markers.md#omitted-transactions.
 
 Unused and unknown keys are errors with -X. In a file:
   - An unused key, such as acks, gets a note.

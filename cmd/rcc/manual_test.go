@@ -32,7 +32,7 @@ func readManualPage(t *testing.T, path string) manualPage {
 }
 
 func readManual(t *testing.T) (pages []manualPage) {
-	for _, pattern := range []string{"README.md", "CHANGELOG.md", "docs/*.md", "examples/README.md"} {
+	for _, pattern := range []string{"README.md", "CHANGELOG.md", "docs/*.md", "docs/reproducers/*/*.md", "examples/README.md", "bench/README.md", "cmd/rcc/alerts/*.md", "conformance/known/*.md"} {
 		paths, err := filepath.Glob(filepath.Join(repositoryRoot, pattern))
 		require.NoError(t, err)
 		require.NotEmpty(t, paths, pattern)

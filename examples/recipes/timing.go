@@ -28,7 +28,13 @@ func GiveUpAfter(age time.Duration, handle Handler) Handler {
 	}
 }
 
-// WhenDue configures a worker that handles each record once it is as old as delay.
+// WhenDue configures a worker that handles each record once it is as old as delay. The default Backoff adds up to
+// 11 s. Keep Retries unlimited, or waiting records become dead letters.
+//
+// The config runs one call at a time for each partition, so a waiting record delays the later ones. If that is too slow,
+// or due times are out of order, replace Order with IsolateKeys, within its limits.
+//
+// The log, Healthz and the alerts report waiting records as failing, so give this worker a consumer group of its own.
 func WhenDue(delay time.Duration, handle Handler) rcworker.Config {
 	ifDue := func(ctx context.Context, r *kgo.Record) error {
 		if time.Since(r.Timestamp) < delay {

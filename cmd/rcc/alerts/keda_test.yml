@@ -1,4 +1,4 @@
-# Tests the KEDA queries of docs/exporter.md. Run with: promtool test rules keda_test.yml
+# Tests the KEDA queries of keda.md. Run with: promtool test rules keda_test.yml
 evaluation_interval: 1m
 tests:
   - name: instances do not add up, an incomplete sum never counts, and a short gap keeps the value

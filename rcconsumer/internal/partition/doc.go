@@ -18,7 +18,7 @@
 //   - group.go has the assignment, commit.go chooses commits, and origin.go traces a record to its log.
 //   - markers.go waits for markers; wait_time.go and wait_clock.go time that, and wait_turn.go shares its room.
 //   - look_ahead.go reads beyond the LSO for a marker, and recent_lso.go says when such a partition has caught up.
-//   - hold.go holds the partition at a missing marker, and reports that.
+//   - hold.go holds the partition where a marker was never written or is lost, and search.go looks up that outcome.
 //   - read_ahead.go lends a partition to read-ahead.
 //   - report.go, anomalies.go, loss.go, deletion.go, stats.go and hooks.go report.
 package partition

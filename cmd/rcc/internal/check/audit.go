@@ -74,6 +74,34 @@ batch are unchanged; otherwise the range is read again. A range is inconclusive:
   - with --replicas, if a replica is out of sync or refuses consumers, or if
     500,000 keys differ at once.
 
+Two more results are inconclusive, because some brokers cause them by design:
+the oldest transactions of an uncompacted topic have no markers, or the LSO is
+at a missing offset that may be a fence. Grant DESCRIBE_CONFIGS, so that the
+audit can read cleanup.policy. A failing, deleted or leaderless topic is
+inconclusive too, and the others are still audited. So is a denied Fetch under
+--all-topics, if the broker reports no permissions, as before Kafka 2.3.
+
+--replicas needs Fetch v11. From the highest log start offset on, replicas must
+agree on markers, the LSO and committed records. One may lack expired tombstones
+and overwritten records, which the audit may read to the end of the log to
+confirm. That is inconclusive on an uncompacted topic. If cleanup.policy is
+unreadable, the audit assumes compaction, and says so.
+
+Limits:
+  - The probes assume that a follower fetches at most 10 MiB of a partition at
+    once.
+  - Behind a proxy that rebuilds batches, the audit compares single records.
+  - The records of a batch that decompresses to more than 16 MiB are not
+    decoded, which can make a comparison inconclusive.
+  - Messages in formats v0 and v1 are skipped.
+  - If records have older timestamps than their markers, --until @TIME adds a
+    search from the first marker of that time.
+
+In JSON, all_topics.without_read names the topics without READ. A partition has
+its leader as of the audit's end, its healthy passed_replicas, and unprobed_from
+if the probes have run out. Its transient_findings have one example for each
+broker and rule. They are not in findings, and their replica has still passed.
+
 The audit buffers 1 MiB for each of the --parallel partitions, or up to 16 MiB
 if network latency limits throughput. To stay at 1 MiB, pass -X
 max.partition.fetch.bytes=1048576. With --replicas, that applies to each replica.

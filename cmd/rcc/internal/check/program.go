@@ -70,6 +70,15 @@ left the group, unless they cleared their environment. On Windows, it kills only
 the program. If rcc itself gets SIGKILL, the program's children keep running,
 and except on Linux so does the program.
 
+A response has at most 1 MiB, and an empty one returns within 100 ms, whatever
+the client requests. The topic and the group are always rcc-check, and the
+group's committed offset is the case's start offset.
+
+In the JSON report, "cluster" is empty, and "program" has command, kafka_version
+(of the recording), read_uncommitted and hint. For cases with findings it also
+has the last lines of stderr, and of stdout if they may explain the finding.
+"leaked" maps each case with a LEAK to the line that has the aborted record.
+
 With --serve, open transactions end when the program reaches the last stable
 offset. The case commit-ahead first waits up to 6 s for a commit.
 

@@ -45,6 +45,16 @@ or if a topic's settings delete its records. It is skipped if the cluster
 rejects an admin request or a topic config that it needs. Findings about a
 consumer or the checker never cause exit code 3.
 
+A scenario of class MUST (safety) or LIVE (progress within a timeout) reports
+FAIL, and one of class INFO records a fact. One of class SHOULD reports WARN,
+but FAIL if safety or progress suffers too. "only U1" on a line means that this
+invariant alone gave the outcome. Most scenarios have two minutes, with their
+retry. A missing ACL exempts no required scenario.
+
+The share profile needs AlterConfigs on groups, and exits with 4 on a cluster
+without share groups. A full run of the replicas profile also needs two log
+directories and tiered storage.
+
 Test topics override the cluster's retention, compaction and compression
 defaults. --topic-config takes precedence, and rejected settings are omitted. If
 a request to create a resource is still in flight 2 s after an interrupt, rcc

@@ -185,7 +185,7 @@ func (w *wrongVerdicts) wrongOutputAdvice() string {
 	if w.mode == trustAbortedList {
 		return cause + "; read these offsets again without --trust-aborted-list"
 	}
-	return cause + ", and rcc had stopped waiting for the marker (docs/consumer.md#limits); read these offsets again with --require-markers"
+	return cause + ", and rcc had stopped waiting for the marker (docs/markers.md#limits); read these offsets again with --require-markers"
 }
 
 // finish prints the remaining lines, and returns the error for the exit code. The consumer must be closed,

@@ -40,7 +40,7 @@ func realFixture(t *testing.T, c *kafkatest.Cluster, prefix, topic string, class
 	return f
 }
 
-// It logs the figures in docs/performance.md.
+// It logs the figures in bench/README.md.
 func TestRealTrafficPerCollection(t *testing.T) {
 	kafkatest.LocalTier(t, "writes 160 MB")
 	const (

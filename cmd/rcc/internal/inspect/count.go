@@ -26,7 +26,23 @@ on that topic. It says whether the default consumer stops there, and prints the 
 of RCCONSUMER_OUTCOMES that lets it go on. The records still count as UNKNOWN, and
 the exit code is 4. If the history proves no outcome, count says why. A hanging
 transaction counts as OPEN, and gets the command that ends it instead of an entry;
-finding one needs the ACLs of rcc txn hanging.`
+finding one needs the ACLs of rcc txn hanging.
+
+The default consumer stops only at a marker that was never written, and only if
+it cannot look up the outcome. For a lost marker, count prints the entry that
+RequireMarkers needs. That is in the variable only if the producer's next marker
+contradicts it.
+
+A lookup reads one partition of __transaction_state for each producer, or all
+without its transactional ID. A restored partition can have the ID and epoch of
+a local producer. So the history is no proof if it ends more than 5 s after the
+producer's next marker, or if the partition has two transactions with that ID
+and epoch.
+
+With -J, "outcomes" is the variable's value. Each element of
+unmarked_transactions has the offsets, the producer, hanging, stops_consumer,
+and an outcome of committed, aborted or unknown. A hanging one, which count
+watches for 5 s, has next_command.`
 
 // NewCountCommand returns the rcc count command.
 func NewCountCommand(a *cli.App) *cobra.Command {

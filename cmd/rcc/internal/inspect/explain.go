@@ -19,7 +19,12 @@ and 4 if the outcome is unknown.
 
 A faulty replica lets other clients get aborted records. For such a record,
 explain checks the leader's list of aborted transactions, or the directory's
-transaction index. It checks no other replica, and the exit code stays 0.`
+transaction index. It checks no other replica, and the exit code stays 0.
+
+With -J, exposure.status is filtered, exposed or unknown. exposure.reason says
+why it is unknown: for example, the LSO has not passed the record, the request
+failed, only one of two responses omitted the transaction, an index is
+unreadable, or you named one .log file.`
 
 // NewExplainCommand returns the rcc explain command.
 func NewExplainCommand(a *cli.App) *cobra.Command {

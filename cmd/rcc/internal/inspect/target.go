@@ -32,7 +32,10 @@ others and exit with its error; timeline -J lists it in failed_partitions.
 
 Some brokers begin each transaction with a fence, an offset that they never serve.
 If each transaction has its own missing offset before it, and no other is missing,
-rcc takes those for fences, and says so.
+rcc takes those for fences, and says so. A lost offset before a log's only
+transaction passes for a fence. If an open transaction has only its fence so far,
+the exit code is 4, after up to a minute. On a compacted topic, a fence counts as
+compacted. In a directory, no offset counts as a fence.
 
 A transaction is also unknown if its producer's later batches show that its
 marker is missing. On a topic, its last batch is read again to confirm that; if

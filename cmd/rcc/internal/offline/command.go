@@ -47,6 +47,21 @@ Exit codes by state of the directory:
 
 dump exits with 4 only for an unreadable file or a foreign format.
 
+With -J, all commands but read print lines with the schema
+readcommitted.segment/1 and a type: batch, txnindex, transaction, problem or
+summary. Absent offsets are -1. A problem with "inconclusive" makes the exit
+code 4.
+
+If the log has a corrupt or missing part, the marker of a transaction that is
+open there may be lost. Its outcome is then unknown, and read omits its records.
+The directory does not hold the high watermark, so its end can include
+unreplicated data. A segment that the broker deletes during a read keeps its
+disk space until rcc closes it.
+
+Records that DeleteRecords has removed stay on disk until their segment is
+deleted, and rcc omits them by the broker's checkpoint files. If those are
+ambiguous, it warns, and usually exits with 4. Then pass --log-start-offset.
+
 In a broker's log directory, -delete directories are skipped; read and txns also
 skip -future and -stray. A renamed directory's name is the topic, and its
 partition is -1. Every segment needs up to two open files.`
