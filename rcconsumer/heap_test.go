@@ -358,3 +358,50 @@ func TestReuseRecordsReusesTheCopiesOfWaitingBatches(t *testing.T) {
 		require.Less(t, len(addresses), batches/2)
 	})
 }
+
+type idleAbortedHook struct{}
+
+func (idleAbortedHook) OnAbortedBatch(string, int32, rcconsumer.BatchInfo) {}
+
+// A small response brings each abort marker of partition 0. A record of partition 1 then keeps it buffered.
+func TestHeapKeepsNoCopyOfAbortedBatches(t *testing.T) {
+	const transactions, batches = 8, 200
+	var aborting, plain batchtest.Replica
+	var ends []int64
+	for range transactions {
+		for range batches {
+			aborting.Write(1, 1, 10_000)
+		}
+		aborting.Write(2, 2, 10_000)
+		aborting.EndTxn(1, false)
+		aborting.EndTxn(2, false)
+		ends = append(ends, aborting.End())
+		plain.Write(batchtest.NoTxn, 1, 1000)
+	}
+	aborting.Replicate(func() int { return 0 })
+	plain.Replicate(func() int { return 0 })
+
+	for name, hook := range map[string]kgo.Opt{"no hook": kgo.WithHooks(), "hook": rcconsumer.WithHooks(idleAbortedHook{})} {
+		t.Run(name, func(t *testing.T) {
+			rctest.WithSerialEnv(t, 1, 2, func(t *testing.T, env *rctest.Env) {
+				first, second := env.StubReplica(0, &aborting), env.StubReplica(1, &plain)
+				show := func(stub *rctest.StubPartition, lso, hw int64) {
+					stub.LSO = lso
+					stub.HW = hw
+				}
+				env.Update(func() { show(first, 0, 0); show(second, 0, 0) })
+				meter := stubAll(env, 0, nil)
+				c := env.Consumer(meter.opts(hook, rcconsumer.ReuseRecords())...)
+				rctest.Poll(c, time.Second)
+				for i, end := range ends {
+					env.UpdateOffsets(func() { show(first, end-4, end-1) })
+					env.Sleep(30 * time.Millisecond)
+					env.UpdateOffsets(func() { show(first, end, end); show(second, int64(i+1), int64(i+1)) })
+					env.Sleep(200 * time.Millisecond)
+				}
+				require.Less(t, meter.live(), int64(4*rctest.MiB))
+				require.Equal(t, aborting.End(), rctest.Position(c).Next)
+			})
+		})
+	}
+}

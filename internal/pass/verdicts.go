@@ -97,6 +97,7 @@ func (sb *scannedBatches) auditInto(audit *Audit, r *Result) {
 
 // appendTo adds the batches to a result that may have earlier ones, and advances r.Next past them.
 func (sb *scannedBatches) appendTo(o *Options, r *Result) {
+	kept, aborted := len(r.Kept), len(r.Aborted)
 	r.Kept = slices.Grow(r.Kept, sb.mostKept(o))
 	at := sb.start
 	for i, v := range sb.verdicts {
@@ -125,6 +126,14 @@ func (sb *scannedBatches) appendTo(o *Options, r *Result) {
 		r.Next = h.LastOffset + 1
 		r.NextEpoch = b.epoch
 		at += int(b.size)
+	}
+
+	switch {
+	case len(r.Kept) > kept:
+		o.Memory.Keep(sb.buffer)
+	case len(r.Aborted) > aborted:
+		// No limit counts aborted batches, so a buffered response must not keep them. The garbage collector frees this copy.
+		sb.buffer.Retain()
 	}
 }
 

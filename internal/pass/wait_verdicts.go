@@ -57,9 +57,8 @@ func (w *MarkerWait) decide(o *Options, fresh *scannedBatches, r *listedResponse
 		if w.limit != nil && w.limit.listsUsed && o.Audit != nil {
 			decided.auditInto(o.Audit, res)
 		}
-		if sb != fresh && len(decided.headers) > 0 {
+		if sb != fresh {
 			res.Wait.Released += sb.start - decided.start
-			o.Memory.Keep(sb.buffer) // res refers to it
 		}
 
 		switch {
