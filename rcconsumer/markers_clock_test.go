@@ -12,7 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 	"github.com/twmb/franz-go/pkg/kversion"
 
-	"example.com/readcommitted/internal/pass"
+	"example.com/readcommitted/internal/markerwait"
 	"example.com/readcommitted/internal/testkit/batchtest"
 	"example.com/readcommitted/internal/testkit/kafkatest"
 	"example.com/readcommitted/internal/testkit/testnet"
@@ -163,7 +163,7 @@ func TestOtherBacklogsUseUpNoWait(t *testing.T) {
 					}
 					c := env.Consumer(append([]kgo.Opt{rctest.FirstPartitions(test.others + 1), linkOf(env, test.bandwidth).Option(), quiet()}, test.opts...)...)
 					require.Equal(t, want, awaitFate(t, c))
-					require.Greater(t, env.Elapsed(), pass.MaxWaitTime, "the others have no effect")
+					require.Greater(t, env.Elapsed(), markerwait.MaxWaitTime, "the others have no effect")
 					require.Zero(t, expiredWaits(c))
 				})
 			})

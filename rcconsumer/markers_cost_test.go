@@ -11,7 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"example.com/readcommitted/internal/pass"
+	"example.com/readcommitted/internal/markerwait"
 	"example.com/readcommitted/internal/testkit/batchtest"
 	"example.com/readcommitted/rcconsumer"
 	"example.com/readcommitted/rcconsumer/internal/rctest"
@@ -124,7 +124,7 @@ func TestCopyFromALookAheadNeedsItsOwnMarker(t *testing.T) {
 				c, stub := withCopies(t, env)
 				env.Update(func() { stub.Aborted = batchtest.Aborted(8, 1) })
 				env.AppendLog(stub, rest...)
-				require.Subset(t, []int64{2, 4, 5, 6, 7}, rctest.Offsets(rctest.Poll(c, 2*pass.MaxWaitTime)))
+				require.Subset(t, []int64{2, 4, 5, 6, 7}, rctest.Offsets(rctest.Poll(c, 2*markerwait.MaxWaitTime)))
 				require.Greater(t, rctest.Position(c).Next, int64(2))
 			})
 		})

@@ -14,7 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"example.com/readcommitted/internal/pass"
+	"example.com/readcommitted/internal/markerwait"
 	"example.com/readcommitted/internal/testkit/batchtest"
 	"example.com/readcommitted/internal/testkit/kafkatest"
 	"example.com/readcommitted/internal/testkit/testnet"
@@ -268,7 +268,7 @@ func (c *faultyCase) mayReachLimit(l *faultyLog, t *faultyTxn, read *faultyRead)
 			reads++
 		}
 	}
-	return own*time.Duration(reads) >= pass.MaxWaitTime
+	return own*time.Duration(reads) >= markerwait.MaxWaitTime
 }
 
 // The invariants that apply only to some cases.

@@ -4,7 +4,7 @@ import (
 	"fmt"
 
 	"example.com/readcommitted/abortset"
-	"example.com/readcommitted/internal/pass"
+	"example.com/readcommitted/internal/markerwait"
 )
 
 // checkMarker keeps b from continuing or ending a transaction whose marker is missing.
@@ -25,8 +25,8 @@ func (c *Classifier) checkMarker(b *Batch) error {
 
 // markerProblem returns nil if b, a later batch of t's producer, can belong to t.
 func (c *Classifier) markerProblem(t *Transaction, b *Batch) *Problem {
-	evidence := pass.MarkerEvidenceOf(&abortset.Batch{Kind: b.Kind, ProducerEpoch: b.ProducerEpoch()}, t.lastEpoch, c.lastGap > t.LastOffset)
-	if evidence == pass.NoEvidence {
+	evidence := markerwait.MarkerEvidenceOf(&abortset.Batch{Kind: b.Kind, ProducerEpoch: b.ProducerEpoch()}, t.lastEpoch, c.lastGap > t.LastOffset)
+	if evidence == markerwait.NoEvidence {
 		return nil
 	}
 	state := "may be missing"
@@ -40,7 +40,7 @@ func (c *Classifier) markerProblem(t *Transaction, b *Batch) *Problem {
 		Effect: "the broker waits for the producer's next marker and applies that, so consumers may receive aborted records or skip committed ones",
 		Repair: "compare the replicas with rcc check audit --replicas, and see docs/kafka-faults.md#a-lost-marker",
 	}
-	if evidence == pass.OtherEpoch {
+	if evidence == markerwait.OtherEpoch {
 		p.AllReplicas = true
 		p.Repair = "every replica has the same log, so find the transaction's outcome; see docs/kafka-faults.md#a-marker-that-is-never-written"
 	}

@@ -73,7 +73,7 @@ func (w *markerWatch) observe(b *model.Batch, until int64) (ended txnData, evide
 // evidence says why b cannot belong to its producer's open transaction. A transaction's data has one epoch. With
 // transaction version 2, its marker has the next, and fencing can raise an abort marker's further.
 //
-// The consumer has the same rule in pass.MarkerEvidenceOf, with which the audit must share no code.
+// The consumer has the same rule in markerwait.MarkerEvidenceOf, with which the audit must share no code.
 func (w *markerWatch) evidence(d *txnData, b *model.Batch) markerEvidence {
 	rise := int(b.Epoch) - int(d.epoch)
 	otherData := b.Kind == model.Data && rise != 0

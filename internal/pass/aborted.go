@@ -7,6 +7,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"example.com/readcommitted/abortset"
+	"example.com/readcommitted/internal/scanned"
 )
 
 // filterAborted copies into s.list the aborted transactions that may affect the
@@ -46,14 +47,14 @@ func (s *scratch) appendDuplicates(anomalies []Anomaly) []Anomaly {
 }
 
 // listed returns the batches in s with the verdicts of the list alone.
-func (s *scratch) listed(records []byte, list []kmsg.FetchResponseTopicPartitionAbortedTransaction) scannedBatches {
+func (s *scratch) listed(records []byte, list []kmsg.FetchResponseTopicPartitionAbortedTransaction) scanned.Batches {
 	s.filterAborted(list)
 	s.set.Reset(s.list)
 	s.listVerdicts = s.listVerdicts[:0]
 	for _, h := range s.headers {
 		s.listVerdicts = append(s.listVerdicts, s.set.Judge(h))
 	}
-	return scannedBatches{records: records, batches: s.batches, headers: s.headers, verdicts: s.listVerdicts}
+	return scanned.Batches{Records: records, Infos: s.batches, Headers: s.headers, Verdicts: s.listVerdicts}
 }
 
 // producerFilter is a Bloom filter of producer IDs with one hash function. It

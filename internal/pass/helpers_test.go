@@ -67,3 +67,14 @@ const (
 	duplicate    = abortset.Duplicate
 	leaked       = abortset.Leaked
 )
+
+func plainAt(offset int64) batchtest.Batch { return batchtest.Data(offset, offset) }
+
+func txnAt(offset, producer int64) batchtest.Batch { return plainAt(offset).Txn(producer) }
+
+// withBadCRC corrupts the last batch.
+func withBadCRC(response ...batchtest.Entry) []byte {
+	records := batchtest.Log(response).Bytes()
+	records[len(records)-1] ^= 1
+	return records
+}

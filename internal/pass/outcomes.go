@@ -5,6 +5,7 @@ import (
 	"sort"
 
 	"example.com/readcommitted/abortset"
+	"example.com/readcommitted/internal/scanned"
 )
 
 const (
@@ -76,23 +77,23 @@ func (m *Outcomes) recall(headers []abortset.Batch, verdicts []abortset.Verdict)
 }
 
 // remember adds the verdicts of batches. It returns the scratch memory of buf.
-func (m *Outcomes) remember(sb *scannedBatches, buf []span) []span {
+func (m *Outcomes) remember(sb *scanned.Batches, buf []span) []span {
 	buf = buf[:0]
-	if len(sb.headers) == 0 {
+	if len(sb.Headers) == 0 {
 		return buf
 	}
 
-	last, extends := m.find(sb.headers[0].BaseOffset - 1)
-	last.end = sb.headers[0].BaseOffset
-	for i := 0; i < len(sb.headers) && len(buf) < maxScanSpans; i++ {
-		h := &sb.headers[i]
+	last, extends := m.find(sb.Headers[0].BaseOffset - 1)
+	last.end = sb.Headers[0].BaseOffset
+	for i := 0; i < len(sb.Headers) && len(buf) < maxScanSpans; i++ {
+		h := &sb.Headers[i]
 		hasData := h.Kind == abortset.Transactional
-		emptied := hasData && sb.batches[i].records == 0
+		emptied := hasData && sb.Infos[i].Records == 0
 		abortedBy := last.abortedBy
 		if hasData {
 			abortedBy = noProducer
 		}
-		if sb.verdicts[i] == abortset.Drop {
+		if sb.Verdicts[i] == abortset.Drop {
 			abortedBy = h.ProducerID
 		}
 

@@ -7,6 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"example.com/readcommitted/abortset"
+	"example.com/readcommitted/internal/scanned"
 	"example.com/readcommitted/internal/testkit/testseed"
 )
 
@@ -14,7 +15,7 @@ import (
 func TestOutcomesAreTrueAndBounded(t *testing.T) {
 	for _, seed := range testseed.Series(t, 50) {
 		r := rand.New(rand.NewPCG(seed, 0))
-		var log scannedBatches
+		var log scanned.Batches
 		dropped := map[int64]bool{} // by offset; a gap has no entry
 		for offset := range int64(3000) {
 			if r.IntN(50) == 0 {
@@ -24,18 +25,18 @@ func TestOutcomesAreTrueAndBounded(t *testing.T) {
 			if r.IntN(4) == 0 {
 				verdict = abortset.Drop
 			}
-			log.headers = append(log.headers, h)
-			log.batches = append(log.batches, scanned{records: 1})
-			log.verdicts = append(log.verdicts, verdict)
+			log.Headers = append(log.Headers, h)
+			log.Infos = append(log.Infos, scanned.Info{Records: 1})
+			log.Verdicts = append(log.Verdicts, verdict)
 			dropped[offset] = verdict == abortset.Drop
 		}
 		var m Outcomes
 		for range 50 {
-			from := r.IntN(len(log.headers))
-			to := min(len(log.headers), from+1+r.IntN(600))
-			m.remember(&scannedBatches{batches: log.batches[from:to], headers: log.headers[from:to], verdicts: log.verdicts[from:to]}, nil)
+			from := r.IntN(len(log.Headers))
+			to := min(len(log.Headers), from+1+r.IntN(600))
+			m.remember(&scanned.Batches{Infos: log.Infos[from:to], Headers: log.Headers[from:to], Verdicts: log.Verdicts[from:to]}, nil)
 			require.LessOrEqual(t, cap(m.spans), maxSpans)
-			for _, h := range log.headers[from:min(to, from+maxScanSpans)] {
+			for _, h := range log.Headers[from:min(to, from+maxScanSpans)] {
 				_, known := m.find(h.BaseOffset)
 				require.True(t, known, "seed %d", seed)
 			}

@@ -19,7 +19,9 @@ import (
 
 	"example.com/readcommitted/abortset"
 	"example.com/readcommitted/batchdecode"
+	"example.com/readcommitted/internal/markerwait"
 	"example.com/readcommitted/internal/recycle"
+	"example.com/readcommitted/internal/scanned"
 	"example.com/readcommitted/internal/stated"
 )
 
@@ -51,8 +53,8 @@ type Options struct {
 	Undecided Undecided // that of the previous Result
 
 	// Wait, unless it is nil, decides in place of the list and Hold. The response was fetched at its FetchOffset.
-	Wait  *MarkerWait
-	Input WaitInput
+	Wait  *markerwait.MarkerWait
+	Input markerwait.WaitInput
 	// Memory is that of the response, if it is reusable. Wait then reuses that of its copies too, and Result.Kept is
 	// valid only while Memory has a reference.
 	Memory *recycle.Buffer
@@ -145,7 +147,7 @@ type Result struct {
 	Next      int64
 	NextEpoch int32 // partition leader epoch of that batch; -1 if unknown or none
 	Undecided Undecided
-	Wait      WaitResult // with Options.Wait
+	Wait      markerwait.WaitResult // with Options.Wait
 	Counts    Counts
 	Markers   Markers
 
@@ -190,7 +192,7 @@ var largeScratch sync.Pool
 
 // scratch is the working memory of one scan.
 type scratch struct {
-	batches  []scanned
+	batches  []scanned.Info
 	headers  []abortset.Batch // one per batch
 	list     []abortset.AbortedTransaction
 	response abortset.Response
@@ -209,22 +211,10 @@ type scratch struct {
 }
 
 // firstFrom returns the index of the first batch that reaches an offset.
-func (s *scratch) firstFrom(offset int64) int { return indexOf(s.headers, offset) }
+func (s *scratch) firstFrom(offset int64) int { return scanned.IndexOf(s.headers, offset) }
 
 // sizeOf returns the bytes of the batches between two indexes.
-func (s *scratch) sizeOf(from, to int) int { return sizeOf(s.batches[from:to]) }
-
-// scanned holds the header fields that [abortset.Batch] lacks. It has no pointers,
-// so the scratch memory needs no write barriers and cannot retain a response.
-type scanned struct {
-	position    uint32 // in the response
-	size        uint32
-	epoch       int32
-	records     int32
-	compressed  bool
-	baseUnknown bool // see scratch.rebaseFirst
-	stated      bool // an entry of Options.Stated decides it
-}
+func (s *scratch) sizeOf(from, to int) int { return scanned.SizeOf(s.batches[from:to]) }
 
 // Scan decides which batches to keep. records and list are the record batches
 // and aborted transactions of one partition, fetched at o.FetchOffset.
@@ -257,16 +247,6 @@ func (s *Scanner) Scan(o Options, records []byte, list []kmsg.FetchResponseTopic
 	return res
 }
 
-// Settle decides the batches of a pending o.Wait that need no further response. Of o.Input, it uses only the conditions.
-func (s *Scanner) Settle(o Options) Result {
-	res := Result{Next: o.Offset, NextEpoch: -1}
-	o.Wait.in.WaitConditions = o.Input.WaitConditions
-	o.Wait.stated = o.Stated
-	o.Wait.settle(&o, &res)
-	s.anomalyOffsets = res.anomalyOffsets
-	return res
-}
-
 func (s *scratch) scan(o Options, records []byte, list []kmsg.FetchResponseTopicPartitionAbortedTransaction) Result {
 	res := Result{Next: o.Offset, NextEpoch: -1}
 	s.batches = s.batches[:0]
@@ -288,7 +268,7 @@ func (s *scratch) scan(o Options, records []byte, list []kmsg.FetchResponseTopic
 	s.rebaseFirst(&o, undecided)
 
 	if o.Wait != nil {
-		o.Wait.scan(s, &o, records, list, &res)
+		s.applyToWait(&o, records, list, &res)
 		return res
 	}
 
@@ -321,9 +301,9 @@ func (s *scratch) scan(o Options, records []byte, list []kmsg.FetchResponseTopic
 		return Result{Next: o.Offset, NextEpoch: -1, Undecided: res.Undecided, Extent: res.Extent}
 	}
 
-	all := scannedBatches{records: records, start: s.sizeOf(0, first), batches: s.batches[first:end], headers: s.headers[first:end], verdicts: verdicts[first:end]}
-	all.applyStated(&o, &res)
-	all.appendTo(&o, &res)
+	all := scanned.Batches{Records: records, Start: s.sizeOf(0, first), Infos: s.batches[first:end], Headers: s.headers[first:end], Verdicts: verdicts[first:end]}
+	applyStated(&all, &o, &res)
+	appendTo(&all, &o, &res)
 	res.Anomalies = s.audit(&o, first, &all, anomalies)
 	return res
 }
@@ -379,15 +359,15 @@ func (s *scratch) add(b batchdecode.Batch, kind abortset.Kind) (last int64) {
 	h.ProducerEpoch = b.ProducerEpoch()
 	h.Kind = kind
 
-	s.batches = append(s.batches, scanned{})
+	s.batches = append(s.batches, scanned.Info{})
 	e := &s.batches[len(s.batches)-1]
-	e.position = uint32(s.bytes)
-	e.size = uint32(len(b.Bytes()))
-	e.epoch = b.PartitionLeaderEpoch()
-	e.records = b.RecordCount()
-	e.compressed = b.Attributes()&codecBits != 0
+	e.Position = uint32(s.bytes)
+	e.Size = uint32(len(b.Bytes()))
+	e.Epoch = b.PartitionLeaderEpoch()
+	e.Records = b.RecordCount()
+	e.Compressed = b.Attributes()&codecBits != 0
 
-	s.bytes += int(e.size)
+	s.bytes += int(e.Size)
 	return h.LastOffset
 }
 
@@ -398,7 +378,7 @@ func (s *scratch) extent(fetchOffset int64) Extent {
 		return e
 	}
 
-	if h := &s.headers[first]; isDense(h.BaseOffset, h.LastOffset, s.batches[first].records) {
+	if h := &s.headers[first]; isDense(h.BaseOffset, h.LastOffset, s.batches[first].Records) {
 		e.First = min(fetchOffset, h.BaseOffset)
 	}
 	e.End = s.headers[len(s.headers)-1].LastOffset + 1
@@ -431,11 +411,11 @@ func (s *scratch) rebaseFirst(o *Options, i int) {
 	case i > 0:
 		// The undecided batches have the lower offsets, even if a broker has cut its batches differently this time.
 		s.raiseBase(i, from)
-	case isDense(h.BaseOffset, h.LastOffset, b.records):
+	case isDense(h.BaseOffset, h.LastOffset, b.Records):
 	case o.Wait != nil:
 		// The batch may also hide a gap with a marker. Assume the largest gap that its records leave.
-		h.BaseOffset = max(from, h.LastOffset+1-int64(max(1, b.records)))
-		b.baseUnknown = true
+		h.BaseOffset = max(from, h.LastOffset+1-int64(max(1, b.Records)))
+		b.BaseUnknown = true
 	default:
 		s.raiseBase(i, from)
 	}
@@ -445,7 +425,7 @@ func (s *scratch) rebaseFirst(o *Options, i int) {
 func (s *scratch) raiseBase(i int, from int64) {
 	h := &s.headers[i]
 	h.BaseOffset = from
-	if !isDense(from, h.LastOffset, s.batches[i].records) {
+	if !isDense(from, h.LastOffset, s.batches[i].Records) {
 		s.hiddenGap = i
 	}
 }
@@ -516,12 +496,12 @@ func (s *scratch) verdicts(o *Options, list []kmsg.FetchResponseTopicPartitionAb
 // audit passes the decided batches, which begin at index first, to o.Audit and appends the
 // anomalies that it reports. Earlier batches were already observed, or are below
 // the consumer's start offset.
-func (s *scratch) audit(o *Options, first int, sb *scannedBatches, anomalies []abortset.Anomaly) []abortset.Anomaly {
+func (s *scratch) audit(o *Options, first int, sb *scanned.Batches, anomalies []abortset.Anomaly) []abortset.Anomaly {
 	if o.Audit == nil || o.ReadUncommitted {
 		return anomalies
 	}
 
-	headers, verdicts := sb.headers, sb.verdicts
+	headers, verdicts := sb.Headers, sb.Verdicts
 	if n := s.hiddenGap - first; 0 <= n && n < len(headers) {
 		// Compaction may have removed a marker there, so a later one would cause a false report.
 		o.Audit.Clear()

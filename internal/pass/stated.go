@@ -1,50 +1,14 @@
 package pass
 
 import (
-	"slices"
-
 	"example.com/readcommitted/abortset"
+	"example.com/readcommitted/internal/markerwait"
+	"example.com/readcommitted/internal/scanned"
 	"example.com/readcommitted/internal/stated"
 )
 
 // Options.Stated has the outcomes of transactions without a marker. An entry can be mistyped, or outlive its topic, and
 // then covers healthy transactions. So it replaces only a hold or the verdict of a list, and never that of a marker.
-
-// statedFor returns the entry that covers a batch, or nil.
-func statedFor(entries []stated.Outcome, h *abortset.Batch) *stated.Outcome {
-	for i := range entries {
-		if entries[i].Covers(h.ProducerID, h.BaseOffset, h.LastOffset) {
-			return &entries[i]
-		}
-	}
-	return nil
-}
-
-func verdictOf(entry *stated.Outcome) abortset.Verdict {
-	if entry.Committed {
-		return abortset.Deliver
-	}
-	return abortset.Drop
-}
-
-func appendNew(entries []stated.Outcome, entry *stated.Outcome) []stated.Outcome {
-	if slices.Contains(entries, *entry) {
-		return entries
-	}
-	return append(entries, *entry)
-}
-
-// useStated decides batch i, whose marker is missing or out of reach, if an entry covers it.
-func (sb *scannedBatches) useStated(entries []stated.Outcome, i int, res *Result) (decided bool) {
-	entry := statedFor(entries, &sb.headers[i])
-	if entry == nil {
-		return false
-	}
-	sb.verdicts[i] = verdictOf(entry)
-	sb.batches[i].stated = true
-	res.Stated = appendNew(res.Stated, entry)
-	return true
-}
 
 // markStated is for a scan without a wait, in which only the markers of the response are within reach. It takes the
 // batches that an entry decides out of their transactions, so that the producer's next marker causes no anomaly.
@@ -65,44 +29,46 @@ func (s *scratch) markStated(o *Options) {
 		case h.Kind == abortset.EmptyControl:
 			delete(marked, h.ProducerID)
 		case h.Kind != abortset.Transactional:
-		case next != nil && MarkerEvidenceOf(next, h.ProducerEpoch, false) == NoEvidence:
+		case next != nil && markerwait.MarkerEvidenceOf(next, h.ProducerEpoch, false) == markerwait.NoEvidence:
 			marked[h.ProducerID] = h
 		default:
 			delete(marked, h.ProducerID)
-			if statedFor(o.Stated, h) != nil {
+			if stated.Covering(o.Stated, h) != nil {
 				h.Kind = abortset.Plain
-				s.batches[i].stated = true
+				s.batches[i].Stated = true
 			}
 		}
 	}
 }
 
 // applyStated follows markStated and the verdicts of the list.
-func (sb *scannedBatches) applyStated(o *Options, res *Result) {
+func applyStated(sb *scanned.Batches, o *Options, res *Result) {
 	if len(o.Stated) == 0 || o.ReadUncommitted {
 		return
 	}
-	for i := range sb.batches {
-		if sb.batches[i].stated {
-			sb.useStated(o.Stated, i, res)
+	for i := range sb.Infos {
+		if sb.Infos[i].Stated {
+			entry := stated.Covering(o.Stated, &sb.Headers[i])
+			sb.Verdicts[i] = entry.Verdict()
+			res.Stated = stated.AppendNew(res.Stated, entry)
 		}
 	}
-	sb.checkStated(o, res)
+	checkStated(sb, o, res)
 }
 
 // checkStated compares the entries with the markers, for batches that are decided.
-func (sb *scannedBatches) checkStated(o *Options, res *Result) {
-	for i := 0; len(o.Stated) > 0 && i < len(sb.headers); i++ {
-		h := &sb.headers[i]
-		entry := statedFor(o.Stated, h)
-		if entry != nil && sb.needsMarker(i) && verdictOf(entry) != sb.verdicts[i] {
-			res.Overruled = appendNew(res.Overruled, entry)
+func checkStated(sb *scanned.Batches, o *Options, res *Result) {
+	for i := 0; len(o.Stated) > 0 && i < len(sb.Headers); i++ {
+		h := &sb.Headers[i]
+		entry := stated.Covering(o.Stated, h)
+		if entry != nil && sb.NeedsMarker(i) && entry.Verdict() != sb.Verdicts[i] {
+			res.Overruled = stated.AppendNew(res.Overruled, entry)
 		}
-		if !sb.batches[i].stated {
+		if !sb.Infos[i].Stated {
 			entry = nil
 		}
 		if wrong := o.StatedAudit.observe(h, entry); wrong != nil {
-			res.Disproved = appendNew(res.Disproved, wrong)
+			res.Disproved = stated.AppendNew(res.Disproved, wrong)
 		}
 	}
 }

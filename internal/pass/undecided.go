@@ -3,6 +3,7 @@ package pass
 import (
 	"example.com/readcommitted/abortset"
 	"example.com/readcommitted/batchdecode"
+	"example.com/readcommitted/internal/scanned"
 )
 
 // A replica can omit an aborted transaction from a response's list; [abortset.Doubt] says when. A marker in
@@ -83,7 +84,7 @@ func (s *scratch) readUndecided(o *Options, records []byte) []byte {
 		return records
 	}
 	s.headers = append(s.headers, abortset.Batch{BaseOffset: u.first, LastOffset: u.end - 1, ProducerID: u.producer, Kind: abortset.Transactional})
-	s.batches = append(s.batches, scanned{size: uint32(u.searched), records: -1})
+	s.batches = append(s.batches, scanned.Info{Size: uint32(u.searched), Records: -1})
 	s.bytes = u.searched
 	return records[bytesBelow(records, u.end):]
 }
@@ -126,7 +127,7 @@ func (s *scratch) doubtBefore(o *Options, first, end int) abortset.Doubt {
 
 	// Once the doubt is over, only an abort marker can change it. Missing one would let an omitted transaction leak.
 	for i := first; i < end && (i <= s.lastAbort || doubt.Remaining() > 0); i++ {
-		doubt.Observe(s.headers[i], int(s.batches[i].size))
+		doubt.Observe(s.headers[i], int(s.batches[i].Size))
 	}
 	return doubt
 }
@@ -201,7 +202,7 @@ func (s *scratch) rememberDecided(o *Options, doubt abortset.Doubt, first, cut i
 		// and an omitted transaction could leak.
 		doubt = s.doubtBefore(o, first, cut)
 	}
-	s.spans = m.remember(&scannedBatches{batches: s.batches[first:end], headers: s.headers[first:end], verdicts: certain}, s.spans)
+	s.spans = m.remember(&scanned.Batches{Infos: s.batches[first:end], Headers: s.headers[first:end], Verdicts: certain}, s.spans)
 	m.rememberDoubt(doubt, s.headers[cut-1].LastOffset+1)
 }
 

@@ -6,7 +6,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"example.com/readcommitted/internal/pass"
+	"example.com/readcommitted/internal/markerwait"
 	"example.com/readcommitted/internal/stated"
 	"example.com/readcommitted/rcconsumer/internal/fetchbuf"
 	"example.com/readcommitted/rcconsumer/internal/kgoopt"
@@ -184,7 +184,7 @@ type ScanReport struct {
 	Anomalies []Anomaly
 	Aborted   []AbortedBatch
 	// Unconfirmed is a batch that the lists have decided because its marker is missing, or nil.
-	Unconfirmed *pass.Undecidable
+	Unconfirmed *markerwait.Undecidable
 	Stated      []stated.Outcome // those that have decided a batch
 	Overruled   []stated.Outcome // those in whose place a marker has decided otherwise
 	Disproved   []stated.Outcome // those that have decided a batch, and that its marker contradicts

@@ -9,7 +9,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"example.com/readcommitted/internal/broker"
-	"example.com/readcommitted/internal/pass"
+	"example.com/readcommitted/internal/markerwait"
 	"example.com/readcommitted/rcconsumer/internal/backoff"
 	"example.com/readcommitted/rcconsumer/internal/cursor"
 	"example.com/readcommitted/rcconsumer/internal/fetchsched"
@@ -86,7 +86,7 @@ func (p *State) blocksWaitLocked(err error) bool {
 	case errors.Is(err, kerr.CorruptMessage):
 		return p.stuckLocked()
 	default: // it may pass, and the marker may be in the next response
-		return p.stuckLocked() && time.Since(p.failures.fetch.Load().Since) > pass.MaxWaitTime
+		return p.stuckLocked() && time.Since(p.failures.fetch.Load().Since) > markerwait.MaxWaitTime
 	}
 }
 

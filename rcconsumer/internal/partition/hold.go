@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"example.com/readcommitted/internal/markerwait"
 	"example.com/readcommitted/internal/pass"
 	"example.com/readcommitted/internal/stated"
 	"example.com/readcommitted/rcconsumer/internal/cursor"
@@ -132,7 +133,7 @@ func (p *State) holdLocked() (at int64, err error) {
 	if m.Since.IsZero() {
 		return 0, nil
 	}
-	u := pass.Undecidable{Reason: "the log ends without that marker, although the batch is below the last stable offset"}
+	u := markerwait.Undecidable{Reason: "the log ends without that marker, although the batch is below the last stable offset"}
 	u.BaseOffset = m.Offset
 	u.ProducerID = m.ProducerID
 	return p.cursor.Decided(), p.env.Errors.Anomaly(p.undecidableAnomalyLocked(&u, p.sourceLocked()))
@@ -171,7 +172,7 @@ func (p *State) withLatestFailureLocked(hold error) error {
 }
 
 // undecidableAnomalyLocked describes a hold, with its likely cause and the way past it.
-func (p *State) undecidableAnomalyLocked(u *pass.Undecidable, broker int32) Anomaly {
+func (p *State) undecidableAnomalyLocked(u *markerwait.Undecidable, broker int32) Anomaly {
 	// A marker that was removed has left a gap, and another replica may still have it.
 	cause := fmt.Sprintf("the replica on broker %d may have lost the marker, so first run \"rcc check audit %s --replicas\", "+
 		"and repair it if another is intact; %s; otherwise", broker, p.topic, NeedsMarkers)

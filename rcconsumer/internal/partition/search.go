@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"example.com/readcommitted/internal/pass"
+	"example.com/readcommitted/internal/markerwait"
 	"example.com/readcommitted/internal/stated"
 )
 
@@ -20,7 +20,7 @@ var errSearchIsSlow = fmt.Errorf("its lookup has not ended within %v, and goes o
 
 // Search is the lookup of one transaction. The partition's lock guards its private field.
 type Search struct {
-	pass.Undecidable
+	markerwait.Undecidable
 	Since   time.Time
 	failure error // of the latest attempt
 }
@@ -35,7 +35,7 @@ type searches struct {
 func (s *Search) delaysHold() bool { return s.failure == nil && time.Since(s.Since) < SearchPatience }
 
 // awaitSearchLocked begins the search for a batch if necessary, and reports whether the partition backs off for it.
-func (p *State) awaitSearchLocked(u *pass.Undecidable) bool {
+func (p *State) awaitSearchLocked(u *markerwait.Undecidable) bool {
 	if !u.NeverWritten {
 		return false
 	}

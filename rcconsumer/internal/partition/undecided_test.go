@@ -10,7 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"example.com/readcommitted/internal/broker"
-	"example.com/readcommitted/internal/pass"
+	"example.com/readcommitted/internal/markerwait"
 	"example.com/readcommitted/internal/testkit/batchtest"
 	"example.com/readcommitted/internal/testkit/testseed"
 	"example.com/readcommitted/rcconsumer/internal/cursor"
@@ -274,7 +274,7 @@ func TestTickSupersedesALookAheadInFlight(t *testing.T) {
 	inFlight := f.request()
 	require.True(t, inFlight.looksAhead)
 
-	require.True(t, f.eventsOf(func() { f.p.Tick(2 * pass.MaxWaitTime) }).FetchNow)
+	require.True(t, f.eventsOf(func() { f.p.Tick(2 * markerwait.MaxWaitTime) }).FetchNow)
 	f.take(3)
 	beyondLSO := records(20, data(14, 14))
 	beyondLSO.Target = &inFlight

@@ -4,6 +4,7 @@ import (
 	"sync"
 	"time"
 
+	"example.com/readcommitted/internal/markerwait"
 	"example.com/readcommitted/internal/pass"
 )
 
@@ -63,22 +64,22 @@ func (s *downloadShare) recent(downloaded int64) float64 {
 // earlierWait is what a wait leaves to a later read of the same batch.
 type earlierWait struct {
 	// Waited counts only under this leader epoch. A new leader may have another log, and gets the whole time.
-	pass.Waited
+	markerwait.Waited
 	leaderEpoch int32
-	proof       pass.Proof
+	proof       markerwait.Proof
 }
 
 // apply follows each scan.
 func (e *earlierWait) apply(res *pass.Result) {
 	switch {
-	case res.Wait.Proof != pass.Proof{}:
+	case res.Wait.Proof != markerwait.Proof{}:
 		// That wait has reached its end. If its time stayed, a few rebalances would add up to the limit, and pass a hold.
 		*e = earlierWait{proof: res.Wait.Proof}
 	case res.Next >= e.proof.To && res.Next > e.LastOffset:
 		*e = earlierWait{}
 	case res.Next > e.LastOffset:
 		// That wait is over. A later read of its batch, as in a replay, gets the whole time again.
-		e.Waited = pass.Waited{}
+		e.Waited = markerwait.Waited{}
 	}
 }
 

@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"slices"
 
-	"example.com/readcommitted/internal/pass"
+	"example.com/readcommitted/internal/markerwait"
 )
 
 // Kind says why a range is needed. A lower kind is more urgent.
@@ -93,7 +93,7 @@ const (
 // NewPlan returns a plan for data that resembles sample, which must not be empty.
 func NewPlan(sample Extent) Plan { return Plan{sample: sample, sparsest: sample} }
 
-// ConfirmGaps has the gap at the start of a range confirmed before its use; see [pass.MayHaveJumped].
+// ConfirmGaps has the gap at the start of a range confirmed before its use; see [markerwait.MayHaveJumped].
 func (p *Plan) ConfirmGaps() { p.confirmsGaps = true }
 
 // Len returns the number of ranges.
@@ -233,7 +233,7 @@ func (p *Plan) Complete(r *Range, e Extent, edges Edges) {
 
 // checkGap keeps a range from covering the gap at its start, until a later request has shown that gap too.
 func (p *Plan) checkGap(r *Range) {
-	if !p.confirmsGaps || !pass.MayHaveJumped(r.Offset, r.edges.start) {
+	if !p.confirmsGaps || !markerwait.MayHaveJumped(r.Offset, r.edges.start) {
 		return
 	}
 

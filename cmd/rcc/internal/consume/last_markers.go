@@ -11,6 +11,7 @@ import (
 	"example.com/readcommitted/batchdecode"
 	"example.com/readcommitted/cmd/rcc/internal/leader"
 	"example.com/readcommitted/internal/broker"
+	"example.com/readcommitted/internal/markerwait"
 	"example.com/readcommitted/internal/pass"
 	"example.com/readcommitted/internal/stated"
 )
@@ -39,7 +40,7 @@ func (f *lastFinder) markerLimit() markerLimit {
 		const defaultResponseBytes = 1 << 20
 		return markerLimit{bytes: int64(cmp.Or(f.leaders.MaxPartitionBytes, defaultResponseBytes)), oneResponse: true}
 	default:
-		return markerLimit{bytes: max(pass.MaxWaitBytes, int64(f.app.Config.ReplicaFetchBytes)), time: pass.MaxWaitTime}
+		return markerLimit{bytes: max(markerwait.MaxWaitBytes, int64(f.app.Config.ReplicaFetchBytes)), time: markerwait.MaxWaitTime}
 	}
 }
 

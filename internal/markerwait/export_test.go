@@ -1,4 +1,4 @@
-package pass
+package markerwait
 
 // ForgetEnded makes the ledger forget the ended transactions for which forget returns true, as it does without room.
 func (w *MarkerWait) ForgetEnded(forget func(first int64) bool) {

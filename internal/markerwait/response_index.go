@@ -1,9 +1,10 @@
-package pass
+package markerwait
 
 import (
 	"slices"
 
 	"example.com/readcommitted/abortset"
+	"example.com/readcommitted/internal/scanned"
 )
 
 // responseIndex finds where a transaction can end in a response. Thousands may be open, and a walk through all batches
@@ -34,7 +35,7 @@ func (x *responseIndex) build() {
 // reach returns the offset up to which the producer's batches belong to t, which is open at from. After an offset
 // gap, they may be of a later transaction. A list that has outlived its marker must not drop those.
 func (x *responseIndex) reach(t *txnWait, from int64) int64 {
-	first := indexOf(x.headers, from)
+	first := scanned.IndexOf(x.headers, from)
 	if first == len(x.headers) || x.headers[first].BaseOffset > from {
 		return from
 	}

@@ -1,4 +1,4 @@
-package pass
+package markerwait
 
 import (
 	"math/rand/v2"

@@ -1,6 +1,10 @@
-package pass
+package markerwait
 
-import "slices"
+import (
+	"slices"
+
+	"example.com/readcommitted/internal/scanned"
+)
 
 // A look-ahead downloads batches that the partition needs anyway, once the LSO has passed them. If long transactions
 // overlap, that is the whole log. So it keeps copies, which take the place of a later response:
@@ -27,14 +31,14 @@ func (u *unstableCopies) end() int64 {
 	if len(u.copies) == 0 {
 		return u.from
 	}
-	return u.copies[len(u.copies)-1].end()
+	return u.copies[len(u.copies)-1].End()
 }
 
 // first returns the last offset of the batch that a Fetch at an offset would begin with, if that is a copy.
 func (u *unstableCopies) first(offset int64) (lastOffset int64, ok bool) {
 	for i := range u.copies {
-		if sb := &u.copies[i]; u.from <= offset && offset < sb.end() {
-			return sb.headers[indexOf(sb.headers, offset)].LastOffset, true
+		if sb := &u.copies[i]; u.from <= offset && offset < sb.End() {
+			return sb.Headers[scanned.IndexOf(sb.Headers, offset)].LastOffset, true
 		}
 	}
 	return 0, false
@@ -45,9 +49,9 @@ func (u *unstableCopies) add(sb *scannedBatches, fetchOffset int64, room int) {
 	if len(u.copies) == 0 {
 		u.from = fetchOffset
 	}
-	_, added := sb.split(indexOf(sb.headers, u.end()))
+	_, added := sb.split(scanned.IndexOf(sb.Headers, u.end()))
 	memory := added.copyMemory()
-	if fetchOffset > u.end() || len(added.headers) == 0 || memory > room {
+	if fetchOffset > u.end() || len(added.Headers) == 0 || memory > room {
 		return
 	}
 	added = added.clone(nil) // take may split it, and a buffer can have only one owner
@@ -59,12 +63,12 @@ func (u *unstableCopies) add(sb *scannedBatches, fetchOffset int64, room int) {
 // take removes and returns the batches below an offset.
 func (u *unstableCopies) take(below int64) (taken []scannedBatches) {
 	for len(u.copies) > 0 {
-		first, rest := u.copies[0].split(indexOf(u.copies[0].headers, below))
-		if len(first.headers) == 0 {
+		first, rest := u.copies[0].split(scanned.IndexOf(u.copies[0].Headers, below))
+		if len(first.Headers) == 0 {
 			break
 		}
-		u.from = first.end()
-		if len(rest.headers) > 0 {
+		u.from = first.End()
+		if len(rest.Headers) > 0 {
 			// Both parts keep the whole copy reachable, and the rest does so for longer.
 			first.memory = first.copyMemory()
 			u.copies[0] = rest
@@ -102,19 +106,19 @@ func (w *MarkerWait) keepUnstable(r *listedResponse, room int) {
 }
 
 // scanUnstable applies the copies below the LSO as if they were the response.
-func (w *MarkerWait) scanUnstable(o *Options, res *Result) {
-	from, size := w.FetchOffset(o.Offset), 0
+func (w *MarkerWait) scanUnstable(res *WaitResult) {
+	from, size := w.FetchOffset(res.Next), 0
 	w.unstable.take(from)
 	for _, sb := range w.unstable.take(w.in.LastStableOffset) {
-		w.observe(&listedResponse{batches: sb, from: from, headers: sb.headers})
-		from = sb.end()
-		size += sb.size()
+		w.observe(&listedResponse{batches: sb, from: from, headers: sb.Headers})
+		from = sb.End()
+		size += sb.Size()
 		w.addWaiting(&sb)
 	}
 	w.copying = true
 
-	waits := w.decide(o, new(scannedBatches), nil, res)
-	w.decidedLittle = res.Wait.Released < size/2
+	waits := w.decide(new(scannedBatches), nil, res)
+	w.decidedLittle = res.Released < size/2
 	w.finishDecision(res)
 	w.trim(maxLedgerBytes)
 	if waits {
@@ -123,6 +127,6 @@ func (w *MarkerWait) scanUnstable(o *Options, res *Result) {
 		w.dropWaiting()
 	}
 	res.Err = nil // it is about the response
-	res.Wait.Advanced = true
-	res.Wait.Jumped = w.FetchOffset(res.Next) != from || w.LooksAhead()
+	res.Advanced = true
+	res.Jumped = w.FetchOffset(res.Next) != from || w.LooksAhead()
 }

@@ -1,4 +1,4 @@
-package pass
+package markerwait
 
 import (
 	"maps"
@@ -7,6 +7,7 @@ import (
 	"unsafe"
 
 	"example.com/readcommitted/abortset"
+	"example.com/readcommitted/internal/scanned"
 )
 
 // Without a limit, one large or slow transaction delays its partition for as long as its download takes, and one
@@ -133,7 +134,7 @@ type waitLimit struct {
 // observeBatches applies a response once the ledger has it. Like observeList, it may be repeated.
 func (l *waitLimit) observeBatches(r *listedResponse, ledger *txnLedger) {
 	sb, from := &r.batches, r.from
-	firstOpen := indexOf(sb.headers, ledger.firstOpen())
+	firstOpen := scanned.IndexOf(sb.Headers, ledger.firstOpen())
 	followed := 0 // the waits that a later batch can change
 	for t := range l.all {
 		if !t.ended || t.end > from {
@@ -141,12 +142,12 @@ func (l *waitLimit) observeBatches(r *listedResponse, ledger *txnLedger) {
 		}
 	}
 
-	for i := 0; i < len(sb.headers); i++ {
+	for i := 0; i < len(sb.Headers); i++ {
 		if followed == 0 && i < firstOpen { // usually most of a response
 			i = firstOpen - 1
 			continue
 		}
-		h := &sb.headers[i]
+		h := &sb.Headers[i]
 		if !isOfTxn(h) {
 			continue
 		}
@@ -158,7 +159,7 @@ func (l *waitLimit) observeBatches(r *listedResponse, ledger *txnLedger) {
 				followed--
 			}
 		}
-		if known || i < firstOpen || !sb.needsMarker(i) {
+		if known || i < firstOpen || !sb.NeedsMarker(i) {
 			continue
 		}
 		if _, open := ledger.find(h); open {
@@ -167,9 +168,9 @@ func (l *waitLimit) observeBatches(r *listedResponse, ledger *txnLedger) {
 	}
 
 	for t := range l.all {
-		if !t.ended && from <= t.end && t.end < sb.end() {
-			t.bytes += sb.sizeFrom(t.end)
-			t.end = sb.end()
+		if !t.ended && from <= t.end && t.end < sb.End() {
+			t.bytes += sb.SizeFrom(t.end)
+			t.end = sb.End()
 		}
 	}
 }
@@ -205,8 +206,8 @@ func (l *waitLimit) observeEnd(highWatermark int64) {
 // observeList follows observeBatches. showsEnds is set if a transaction cannot end without a trace, so that the
 // verdict of an earlier list extends into this response, whose own list may omit the transaction.
 func (l *waitLimit) observeList(r *listedResponse, showsEnds bool) {
-	sb, from, end := &r.batches, r.from, r.batches.end()
-	batches, all := responseIndex{headers: sb.headers}, responseIndex{headers: r.headers}
+	sb, from, end := &r.batches, r.from, r.batches.End()
+	batches, all := responseIndex{headers: sb.Headers}, responseIndex{headers: r.headers}
 	inView := func(t *txnWait) bool { return t.first < end && from <= t.end }
 	for t := range l.all {
 		if showsEnds && t.abortedTo > 0 && from <= t.abortedTo {
@@ -214,7 +215,7 @@ func (l *waitLimit) observeList(r *listedResponse, showsEnds bool) {
 		}
 		if r.stable && inView(t) {
 			t.start(l.clock)
-			t.listedBytes += sb.sizeFrom(t.listedTo)
+			t.listedBytes += sb.SizeFrom(t.listedTo)
 			t.listedTo = max(t.listedTo, end)
 		}
 	}

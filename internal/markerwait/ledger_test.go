@@ -1,4 +1,4 @@
-package pass
+package markerwait
 
 import (
 	"testing"
@@ -26,7 +26,7 @@ func TestTrimForgetsEndedTransactionsBeforeAShorterOpenOne(t *testing.T) {
 	latest := &abortset.Batch{BaseOffset: 1000, ProducerID: 10}
 	l.addData(nil, latest)
 
-	l.trim(0, 0, &abortset.Batch{ProducerID: noProducer})
+	l.trim(0, 0, &abortset.Batch{ProducerID: -1})
 	_, open := l.find(latest)
 	require.True(t, open)
 	require.Len(t, l.producers, 1)

@@ -1,15 +1,16 @@
-package pass
+package markerwait
 
 import (
 	"errors"
 	"fmt"
 	"time"
-	"unsafe"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"example.com/readcommitted/abortset"
 	"example.com/readcommitted/batchdecode"
+	"example.com/readcommitted/internal/recycle"
+	"example.com/readcommitted/internal/scanned"
 	"example.com/readcommitted/internal/stated"
 )
 
@@ -126,8 +127,33 @@ type WaitConditions struct {
 	Proof        Proof  // of an earlier result, even from another MarkerWait
 }
 
+// Response has the valid batches of a response, with the verdicts of its list alone.
+type Response struct {
+	scanned.Batches
+	List []kmsg.FetchResponseTopicPartitionAbortedTransaction
+	Err  error // of the batch after them
+	// Memory is that of the response, if it is reusable. Copies then come from its pool.
+	Memory *recycle.Buffer
+}
+
+// Decided holds consecutive batches with their final verdicts. They may refer to the response.
+type Decided struct {
+	scanned.Batches
+	// Buffer has their bytes if those are a reusable copy. The caller must release it.
+	Buffer *recycle.Buffer
+	// MayBeWrong is set once the lists have decided any batch. Until then, no later marker can disprove a verdict.
+	MayBeWrong bool
+}
+
 // WaitResult is the effect of a response on a MarkerWait.
 type WaitResult struct {
+	Decided   []Decided // in offset order
+	Next      int64     // follows the last decided batch
+	Anomalies []abortset.Anomaly
+	Stated    []stated.Outcome // the entries that have decided a batch
+	Err       error            // Response.Err, if all records before that batch are decided
+
+	UsedList      bool // its list counts, because its batches were decided or wait
 	Advanced      bool // it had a complete batch at or after the fetch offset
 	LeftUndecided bool // some of its batches are undecided
 	Jumped        bool // the next request is a look-ahead, or does not begin where this response has ended
@@ -191,7 +217,7 @@ func (w *MarkerWait) FetchOffset(decided int64) int64 {
 	case nothingWaits:
 		return decided
 	case buffering:
-		return w.waiting[len(w.waiting)-1].end()
+		return w.waiting[len(w.waiting)-1].End()
 	case listing:
 		return w.listFrom
 	default:
@@ -202,13 +228,13 @@ func (w *MarkerWait) FetchOffset(decided int64) int64 {
 // ConfirmStart precedes the scan of a response with records, unless the caller has confirmed the gap at its start.
 // The response must have been requested after the previous one had arrived. ConfirmStart returns the response to
 // scan, which may be a copy of the previous one. If it returns nil, the same offset must be fetched again.
-func (w *MarkerWait) ConfirmStart(decided int64, in *WaitInput, part *kmsg.FetchResponseTopicPartition) *kmsg.FetchResponseTopicPartition {
+func (w *MarkerWait) ConfirmStart(decided int64, in *WaitInput, part *kmsg.FetchResponseTopicPartition, startOf StartFunc) *kmsg.FetchResponseTopicPartition {
 	w.use(in)
 	if in.HidesMarkers && w.ConfirmationBytes() == 0 {
 		// Such a broker has a gap for each transaction, and not Kafka's cleaner.
 		return part
 	}
-	return w.gaps.confirm(w.FetchOffset(decided), part, in.Room)
+	return w.gaps.confirm(w.FetchOffset(decided), part, in.Room, startOf)
 }
 
 // ConfirmationBytes limits a request that only confirms the start of the previous response, or returns 0.
@@ -354,38 +380,53 @@ func (w *MarkerWait) miss(decided int64) (misses int) {
 	return w.misses
 }
 
-// scan applies a response whose headers are in s.
-func (w *MarkerWait) scan(s *scratch, o *Options, records []byte, list []kmsg.FetchResponseTopicPartitionAbortedTransaction, res *Result) {
-	fetchOffset, lookedAhead := w.FetchOffset(o.Offset), w.LooksAhead()
-	w.use(&o.Input)
-	w.stated = o.Stated
-	if w.UsesUnstable(o.Offset, w.in.LastStableOffset) {
-		w.scanUnstable(o, res)
+// Apply takes a response that was fetched at FetchOffset. decided is the end of the decided batches.
+func (w *MarkerWait) Apply(decided int64, in *WaitInput, r *Response, entries []stated.Outcome) WaitResult {
+	res := WaitResult{Next: decided, Err: r.Err}
+	w.stated = entries
+	w.apply(in, r, &res)
+	return res
+}
+
+// Settle decides the batches of a pending wait that need no further response.
+func (w *MarkerWait) Settle(decided int64, c *WaitConditions, entries []stated.Outcome) WaitResult {
+	res := WaitResult{Next: decided}
+	w.in.WaitConditions = *c
+	w.stated = entries
+	w.settle(&res)
+	return res
+}
+
+func (w *MarkerWait) apply(in *WaitInput, r *Response, res *WaitResult) {
+	fetchOffset, lookedAhead := w.FetchOffset(res.Next), w.LooksAhead()
+	w.use(in)
+	if w.UsesUnstable(res.Next, w.in.LastStableOffset) {
+		w.scanUnstable(res)
 		return
 	}
 	// No read passes an unusable batch. Its error must follow all records before it, or an application that seeks past
 	// it would lose them. Beyond the LSO it is no obstacle yet, and the marker may still come before it.
 	givesUp := res.Err != nil && w.limit != nil && !lookedAhead
 
-	response := s.listed(records, list)
-	_, response = response.split(s.firstFrom(fetchOffset))
-	if len(response.headers) == 0 {
+	response := scannedBatches{Batches: r.Batches}
+	_, response = response.split(scanned.IndexOf(r.Headers, fetchOffset))
+	if len(response.Headers) == 0 {
 		if givesUp && w.Pending() {
-			w.GiveUp(o.Offset)
-			w.settle(o, res)
-			res.Wait.Advanced = true
+			w.GiveUp(res.Next)
+			w.settle(res)
+			res.Advanced = true
 		}
 		w.finishError(fetchOffset, res)
 		return
 	}
 
-	view := listedResponse{batches: response, from: fetchOffset, stable: !lookedAhead, headers: s.headers, list: list}
+	view := listedResponse{batches: response, from: fetchOffset, stable: !lookedAhead, headers: r.Headers, list: r.List}
 	w.observe(&view)
 	if res.Err == nil {
-		w.gaps.learnFromTruncated(response.end(), records[s.bytes:])
+		w.gaps.learnFromTruncated(response.End(), r.Records[r.Size():])
 	}
 	if givesUp {
-		w.limit.trustedBelow = response.end()
+		w.limit.trustedBelow = response.End()
 	}
 
 	// A response to a skim or a look-ahead gives only outcomes. Returning its batches would skip the records between
@@ -394,47 +435,47 @@ func (w *MarkerWait) scan(s *scratch, o *Options, records []byte, list []kmsg.Fe
 	var tail scannedBatches
 	if keeps {
 		tail = response
-		res.Anomalies = s.appendDuplicates(res.Anomalies)
+		res.UsedList = true
 	}
-	tailStart := tail.start
-	waits := w.decide(o, &tail, &view, res)
-	w.decidedLittle = res.Wait.Released+(tail.start-tailStart) < response.size()/2
+	tailStart := tail.Start
+	waits := w.decide(&tail, &view, res)
+	w.decidedLittle = res.Released+(tail.Start-tailStart) < response.Size()/2
 	w.finishDecision(res)
 
-	room := o.Input.Room + w.ledger.bytes
+	room := w.in.Room + w.ledger.bytes
 	w.trim(min(max(room, minLedgerBytes), maxLedgerBytes))
 	room -= w.ledger.bytes
-	res.Wait.LackedRoom = waits && keeps && tail.copyMemory() > room
-	if lookedAhead && !res.Wait.reread {
+	res.LackedRoom = waits && keeps && tail.copyMemory() > room
+	if lookedAhead && !res.reread {
 		w.keepUnstable(&view, room)
 	}
-	if waits && (!keeps || w.hold(o, &tail, room, tail.start-response.start)) {
+	if waits && (!keeps || w.hold(r.Memory, &tail, room, tail.Start-response.Start)) {
 		w.readOn()
 	} else {
 		// Any copies that remain cannot be decided as they are, so the next Fetch must begin at res.Next.
 		w.dropWaiting()
 	}
 
-	if w.limit == nil && lookedAhead && w.Pending() && w.ledger.seen >= o.Input.HighWatermark {
+	if w.limit == nil && lookedAhead && w.Pending() && w.ledger.seen >= w.in.HighWatermark {
 		// While other producers write, no look-ahead is empty, so Empty never counts a miss. Without one, the
 		// look-aheads would not back off, Missing would report nothing, and head would not be read again.
-		res.Wait.Misses = w.miss(res.Next)
+		res.Misses = w.miss(res.Next)
 	}
 
-	res.Wait.Advanced = true
-	res.Wait.LeftUndecided = res.Next < response.end()
-	res.Wait.Jumped = w.FetchOffset(res.Next) != response.end() || w.LooksAhead()
-	w.finishError(response.end(), res)
+	res.Advanced = true
+	res.LeftUndecided = res.Next < response.End()
+	res.Jumped = w.FetchOffset(res.Next) != response.End() || w.LooksAhead()
+	w.finishError(response.End(), res)
 }
 
 // settle decides what it can without a response, for a wait that is pending.
-func (w *MarkerWait) settle(o *Options, res *Result) {
-	waits := w.decide(o, new(scannedBatches), nil, res)
+func (w *MarkerWait) settle(res *WaitResult) {
+	waits := w.decide(new(scannedBatches), nil, res)
 	w.finishDecision(res)
 	switch {
 	case !waits:
 		w.dropWaiting()
-	case res.Wait.Released > 0, w.state == lookingAhead:
+	case res.Released > 0, w.state == lookingAhead:
 		// Otherwise the request in flight stays. Starting a look-ahead here would cancel a long poll.
 		before := w.state
 		w.readOn()
@@ -445,12 +486,12 @@ func (w *MarkerWait) settle(o *Options, res *Result) {
 }
 
 // finishDecision follows decide.
-func (w *MarkerWait) finishDecision(res *Result) {
+func (w *MarkerWait) finishDecision(res *WaitResult) {
 	w.requireSecondRead(res)
-	if res.Wait.reread || res.Wait.Undecidable != nil {
-		res.Wait.Proof = Proof{From: res.Next, To: w.ledger.seen}
+	if res.reread || res.Undecidable != nil {
+		res.Proof = Proof{From: res.Next, To: w.ledger.seen}
 	}
-	if res.Wait.reread {
+	if res.reread {
 		// Any outcome may be from a deleted topic or a wrong response, and would decide the second read too.
 		w.ledger = txnLedger{}
 		w.DropUnstable()
@@ -563,8 +604,8 @@ func (w *MarkerWait) readOn() {
 
 // hold copies the undecided tail of a response if that is of use. decidedBytes is the size of the batches before
 // it. hold returns false if the tail is to be fetched again at once.
-func (w *MarkerWait) hold(o *Options, tail *scannedBatches, room, decidedBytes int) (readsOn bool) {
-	seenBeyond := w.ledger.seen != tail.end() || w.ledger.bookmarkOf(&w.head) != nil
+func (w *MarkerWait) hold(memory *recycle.Buffer, tail *scannedBatches, room, decidedBytes int) (readsOn bool) {
+	seenBeyond := w.ledger.seen != tail.End() || w.ledger.bookmarkOf(&w.head) != nil
 	mustReread := w.gapFollows(&w.head) && (w.limit == nil || seenBeyond)
 	if mustReread {
 		// Across a gap, only a limited wait can use a copy, and only with its marker. If an earlier read has found none,
@@ -574,22 +615,22 @@ func (w *MarkerWait) hold(o *Options, tail *scannedBatches, room, decidedBytes i
 
 	w.copying = !mustReread && tail.copyMemory() <= room
 	if w.copying {
-		w.addWaiting(new(tail.clone(o.Memory)))
+		w.addWaiting(new(tail.clone(memory)))
 		return true
 	}
 
 	if seenBeyond && !mustReread {
 		// The request was sized for the room, which can have shrunk since. Any batch that is not kept now is
 		// downloaded a third time.
-		if fitting, _ := tail.split(tail.countFitting(room)); len(fitting.headers) > 0 {
-			w.addWaiting(new(fitting.clone(o.Memory)))
+		if fitting, _ := tail.split(tail.countFitting(room)); len(fitting.Headers) > 0 {
+			w.addWaiting(new(fitting.clone(memory)))
 		}
 	}
 
 	// A skim downloads the following batches twice. Fetching a short tail again is cheaper, and will probably bring
 	// its marker, unless that is beyond the LSO or an earlier read has found none. A tail that is the whole
 	// response would be fetched forever.
-	return tail.size() >= decidedBytes/2 || !w.hasStableRecords(tail.end()) || seenBeyond
+	return tail.Size() >= decidedBytes/2 || !w.hasStableRecords(tail.End()) || seenBeyond
 }
 
 func (w *MarkerWait) addWaiting(copied *scannedBatches) {
@@ -598,25 +639,8 @@ func (w *MarkerWait) addWaiting(copied *scannedBatches) {
 	w.copyBytes += copied.memory
 }
 
-// countFitting returns the number of leading batches whose copies fit the room.
-func (sb *scannedBatches) countFitting(room int) int {
-	for i := range sb.batches {
-		room -= int(sb.batches[i].size) + batchMemory
-		if room < 0 {
-			return i
-		}
-	}
-	return len(sb.batches)
-}
-
-// copyMemory returns the memory that the batches would take while they wait.
-func (sb *scannedBatches) copyMemory() int { return sb.size() + len(sb.headers)*batchMemory }
-
-// batchMemory is the size of a waiting batch beyond its bytes.
-const batchMemory = int(unsafe.Sizeof(abortset.Batch{}) + unsafe.Sizeof(scanned{}) + unsafe.Sizeof(abortset.Deliver))
-
 // finishError adapts the error of an unusable batch, which begins at an offset.
-func (w *MarkerWait) finishError(at int64, res *Result) {
+func (w *MarkerWait) finishError(at int64, res *WaitResult) {
 	if w.FetchOffset(res.Next) != at {
 		// The next Fetch does not begin at the unusable batch, so records before it may be unreturned. An application
 		// that seeks past the error would lose them. A later response has the error again.

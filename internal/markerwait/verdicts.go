@@ -1,10 +1,11 @@
-package pass
+package markerwait
 
 import (
 	"fmt"
 	"slices"
 
 	"example.com/readcommitted/abortset"
+	"example.com/readcommitted/internal/stated"
 )
 
 // This file turns the outcomes of a MarkerWait into verdicts.
@@ -35,8 +36,8 @@ func contradictedAcrossGap(h *abortset.Batch, t *txn) *Undecidable {
 
 // decide moves the leading batches whose outcomes are known to res: first from w.waiting, and then from fresh,
 // which is a part of r. Without a response, r is nil. decide reports whether w.head must wait for its marker.
-func (w *MarkerWait) decide(o *Options, fresh *scannedBatches, r *listedResponse, res *Result) (waits bool) {
-	if len(w.waiting) == 0 && len(fresh.headers) == 0 {
+func (w *MarkerWait) decide(fresh *scannedBatches, r *listedResponse, res *WaitResult) (waits bool) {
+	if len(w.waiting) == 0 && len(fresh.Headers) == 0 {
 		// head had no room for a copy. The loop would find nothing undecided and end the skim, so the same batches
 		// would be fetched forever.
 		_, open := w.ledger.find(&w.head)
@@ -52,19 +53,19 @@ func (w *MarkerWait) decide(o *Options, fresh *scannedBatches, r *listedResponse
 
 		var decided scannedBatches
 		decided, *sb = sb.split(w.judge(sb, sb == fresh, res))
-		decided.appendTo(o, res)
-		decided.checkStated(o, res)
-		if w.limit != nil && w.limit.listsUsed && o.Audit != nil {
-			decided.auditInto(o.Audit, res)
+		if len(decided.Headers) > 0 {
+			decided.buffer.Retain()
+			res.Decided = append(res.Decided, Decided{Batches: decided.Batches, Buffer: decided.buffer, MayBeWrong: w.limit != nil && w.limit.listsUsed})
+			res.Next = decided.End()
 		}
 		if sb != fresh {
-			res.Wait.Released += sb.start - decided.start
+			res.Released += sb.Start - decided.Start
 		}
 
 		switch {
-		case len(sb.headers) > 0:
-			w.head = sb.headers[0]
-			if !sb.batches[0].baseUnknown {
+		case len(sb.Headers) > 0:
+			w.head = sb.Headers[0]
+			if !sb.Infos[0].BaseUnknown {
 				// A second read of head begins in this gap.
 				w.gaps.learn(gap{res.Next, w.head.BaseOffset})
 			}
@@ -150,7 +151,7 @@ func (w *MarkerWait) limitReached(h *abortset.Batch, t *txnWait) bool {
 
 // statesCommit reports whether an entry would return a batch in spite of the lists. That can leak.
 func (w *MarkerWait) statesCommit(h *abortset.Batch) bool {
-	entry := statedFor(w.stated, h)
+	entry := stated.Covering(w.stated, h)
 	return entry != nil && entry.Committed
 }
 
@@ -164,47 +165,47 @@ func (w *MarkerWait) needsLists(t *txnWait) bool {
 
 // judge replaces the list's verdicts with the markers', and returns the index of the first batch that it
 // cannot decide. fresh is set if no marker was read later than the batches.
-func (w *MarkerWait) judge(sb *scannedBatches, fresh bool, res *Result) int {
-	for i := range sb.headers {
-		if !sb.needsMarker(i) {
+func (w *MarkerWait) judge(sb *scannedBatches, fresh bool, res *WaitResult) int {
+	for i := range sb.Headers {
+		if !sb.NeedsMarker(i) {
 			// A batch that compaction has emptied does not wait either. Its marker may be gone, so it could wait
 			// forever.
 			continue
 		}
 
 		var decided bool
-		switch t, open := w.ledger.find(&sb.headers[i]); {
+		switch t, open := w.ledger.find(&sb.Headers[i]); {
 		case sb.unlisted:
 			decided = t != nil && sb.judgeUnlisted(i, t)
 		case t != nil:
 			decided = w.judgeEnded(sb, i, t, fresh, res)
 		case open && w.limit != nil:
 			decided = w.judgeOpen(sb, i, fresh, res)
-		case open && w.misses > 0 && sb.headers[i].ProducerID == w.head.ProducerID: // the log ends without its marker
+		case open && w.misses > 0 && sb.Headers[i].ProducerID == w.head.ProducerID: // the log ends without its marker
 			decided = sb.useStated(w.stated, i, res)
 		}
 		if !decided {
 			return i
 		}
 	}
-	return len(sb.headers)
+	return len(sb.Headers)
 }
 
 // judgeUnlisted decides batch i of a look-ahead, if the end of its transaction t is beyond doubt.
 func (sb *scannedBatches) judgeUnlisted(i int, t *txn) (decided bool) {
-	if sb.headers[i].BaseOffset < t.unbrokenFrom { // also if its marker is gone
+	if sb.Headers[i].BaseOffset < t.unbrokenFrom { // also if its marker is gone
 		return false
 	}
-	sb.verdicts[i] = abortset.Deliver
+	sb.Verdicts[i] = abortset.Deliver
 	if t.ending == aborted {
-		sb.verdicts[i] = abortset.Drop
+		sb.Verdicts[i] = abortset.Drop
 	}
 	return true
 }
 
 // judgeOpen lets the lists decide batch i once its wait has reached a limit.
-func (w *MarkerWait) judgeOpen(sb *scannedBatches, i int, fresh bool, res *Result) (decided bool) {
-	h := &sb.headers[i]
+func (w *MarkerWait) judgeOpen(sb *scannedBatches, i int, fresh bool, res *WaitResult) (decided bool) {
+	h := &sb.Headers[i]
 	t := w.await(h)
 	if !w.limitReached(h, t) || (!fresh && w.gapFollows(h)) {
 		// In the second case, the gap may be the batch's abort marker, which the cleaner has also taken from its list.
@@ -217,17 +218,17 @@ func (w *MarkerWait) judgeOpen(sb *scannedBatches, i int, fresh bool, res *Resul
 	if t.unmarked && !t.decided {
 		w.warn(&Undecidable{Batch: *h, Reason: "the log ends without its marker"}, res)
 	}
-	if !t.decided && !w.in.HidesMarkers && sb.verdicts[i] != abortset.Drop && !t.named(h) {
-		res.Wait.Expired++
+	if !t.decided && !w.in.HidesMarkers && sb.Verdicts[i] != abortset.Drop && !t.named(h) {
+		res.Expired++
 	}
 	t.decided = true
-	sb.verdicts[i] = w.listVerdict(sb, i, res)
+	sb.Verdicts[i] = w.listVerdict(sb, i, res)
 	return true
 }
 
 // judgeEnded decides batch i, whose transaction is t.
-func (w *MarkerWait) judgeEnded(sb *scannedBatches, i int, t *txn, fresh bool, res *Result) (decided bool) {
-	h := &sb.headers[i]
+func (w *MarkerWait) judgeEnded(sb *scannedBatches, i int, t *txn, fresh bool, res *WaitResult) (decided bool) {
+	h := &sb.Headers[i]
 	verdict, anomaly := abortset.Deliver, abortset.Contradicted
 	if t.ending == aborted {
 		verdict = abortset.Drop
@@ -251,7 +252,7 @@ func (w *MarkerWait) judgeEnded(sb *scannedBatches, i int, t *txn, fresh bool, r
 		// The batch still has records, so the replica lacks its marker. The next case would take it for
 		// committed if the list omits it, and could return aborted records.
 		return w.judgeUnmarked(sb, i, t, res)
-	case verdict == sb.verdicts[i]:
+	case verdict == sb.Verdicts[i]:
 		// The list and the marker agree, which is enough even across an offset gap. The cases below are for
 		// disagreements, and would stop a compacted partition or report a false anomaly.
 	case w.in.ByName && t.end >= w.rereadTo && (!fresh || t.end < w.newFrom):
@@ -259,7 +260,7 @@ func (w *MarkerWait) judgeEnded(sb *scannedBatches, i int, t *txn, fresh bool, r
 		// commit marker of one log must not release an aborted batch of the other, so read both again. Do so only
 		// once, or a list that is really wrong would stall the partition.
 		w.rereadTo = max(w.ledger.seen, t.end+1)
-		res.Wait.reread = true
+		res.reread = true
 		return false
 	case beforeGap:
 		// Either the list is wrong, or the batch's own marker was in the gap. Trusting either source could return
@@ -270,7 +271,7 @@ func (w *MarkerWait) judgeEnded(sb *scannedBatches, i int, t *txn, fresh bool, r
 		t.reportedAt = h.BaseOffset
 		sb.report(anomaly, i, res)
 	}
-	sb.verdicts[i] = verdict
+	sb.Verdicts[i] = verdict
 	return true
 }
 
@@ -280,63 +281,63 @@ func (w *MarkerWait) listsConfirm(sb *scannedBatches, i int, t *txn) bool {
 	switch {
 	case w.limit == nil:
 		return false
-	case sb.verdicts[i] == abortset.Drop:
+	case sb.Verdicts[i] == abortset.Drop:
 		return t.ending == aborted
 	default:
-		return t.ending == committed && w.limit.findNamed(&sb.headers[i]) == nil
+		return t.ending == committed && w.limit.findNamed(&sb.Headers[i]) == nil
 	}
 }
 
 // judgeUnmarked decides batch i of a transaction that has ended as markerGone.
-func (w *MarkerWait) judgeUnmarked(sb *scannedBatches, i int, t *txn, res *Result) (decided bool) {
+func (w *MarkerWait) judgeUnmarked(sb *scannedBatches, i int, t *txn, res *WaitResult) (decided bool) {
 	if sb.useStated(w.stated, i, res) {
 		return true
 	}
-	h := &sb.headers[i]
+	h := &sb.Headers[i]
 	// Old cleaners removed markers from healthy topics, and their lists are right. Only an unwritten marker also makes
 	// the list wrong. A hold comes too late for that if a part of the transaction has been returned.
 	if w.limit == nil || (t.evidence == OtherEpoch && !w.limit.decided(h)) {
-		res.Wait.Undecidable = withoutMarker(h, t)
+		res.Undecidable = withoutMarker(h, t)
 		return false
 	}
 	if h.BaseOffset <= t.reportedAt {
 		t.reportedAt = h.BaseOffset
 		w.warn(withoutMarker(h, t), res)
 	}
-	sb.verdicts[i] = w.listVerdict(sb, i, res)
+	sb.Verdicts[i] = w.listVerdict(sb, i, res)
 	return true
 }
 
 // judgeAcrossGap decides batch i, whose list contradicts a marker after an offset gap.
-func (w *MarkerWait) judgeAcrossGap(sb *scannedBatches, i int, t *txn, res *Result) (decided bool) {
-	h := &sb.headers[i]
+func (w *MarkerWait) judgeAcrossGap(sb *scannedBatches, i int, t *txn, res *WaitResult) (decided bool) {
+	h := &sb.Headers[i]
 	switch {
 	case w.limit != nil && t.ending == aborted && w.limit.findNamed(h) != nil: // another list agrees with the marker
 	case sb.useStated(w.stated, i, res):
 		return true
 	case w.limit == nil:
-		res.Wait.Undecidable = contradictedAcrossGap(h, t)
+		res.Undecidable = contradictedAcrossGap(h, t)
 		return false
 	case !w.limit.reread.contains(h.LastOffset):
 		// A list that races with the cleaner can omit the transaction once. The second read counts for the rest of the
 		// response, or each of its batches would need one.
-		w.limit.reread = gap{h.LastOffset, sb.end()}
+		w.limit.reread = gap{h.LastOffset, sb.End()}
 		return false
 	case h.BaseOffset <= t.reportedAt:
 		t.reportedAt = h.BaseOffset
 		w.warn(contradictedAcrossGap(h, t), res)
 	}
-	sb.verdicts[i] = w.listVerdict(sb, i, res)
+	sb.Verdicts[i] = w.listVerdict(sb, i, res)
 	return true
 }
 
 // listVerdict drops batch i if its own list or any other has its transaction.
-func (w *MarkerWait) listVerdict(sb *scannedBatches, i int, res *Result) abortset.Verdict {
+func (w *MarkerWait) listVerdict(sb *scannedBatches, i int, res *WaitResult) abortset.Verdict {
 	w.limit.listsUsed = true
-	if sb.verdicts[i] == abortset.Drop {
+	if sb.Verdicts[i] == abortset.Drop {
 		return abortset.Drop
 	}
-	t := w.limit.findNamed(&sb.headers[i])
+	t := w.limit.findNamed(&sb.Headers[i])
 	if t == nil {
 		return abortset.Deliver
 	}
@@ -348,18 +349,18 @@ func (w *MarkerWait) listVerdict(sb *scannedBatches, i int, res *Result) abortse
 }
 
 // report adds an anomaly at batch i.
-func (sb *scannedBatches) report(kind abortset.AnomalyKind, i int, res *Result) {
-	h := &sb.headers[i]
+func (sb *scannedBatches) report(kind abortset.AnomalyKind, i int, res *WaitResult) {
+	h := &sb.Headers[i]
 	first := h.BaseOffset
-	if sb.batches[i].baseUnknown {
+	if sb.Infos[i].BaseUnknown {
 		first = res.Next // a stop at the anomaly must pass none of its records
 	}
-	res.Anomalies = append(res.Anomalies, Anomaly{Kind: kind, ProducerID: h.ProducerID, Offset: first, FirstOffset: -1, Batch: -1})
+	res.Anomalies = append(res.Anomalies, abortset.Anomaly{Kind: kind, ProducerID: h.ProducerID, Offset: first, FirstOffset: -1, Batch: -1})
 }
 
-func (w *MarkerWait) warn(u *Undecidable, res *Result) {
-	if res.Wait.Unconfirmed == nil && !w.in.HidesMarkers {
-		res.Wait.Unconfirmed = u
+func (w *MarkerWait) warn(u *Undecidable, res *WaitResult) {
+	if res.Unconfirmed == nil && !w.in.HidesMarkers {
+		res.Unconfirmed = u
 	}
 }
 
@@ -370,17 +371,17 @@ func (w *MarkerWait) gapFollows(h *abortset.Batch) bool {
 
 // requireSecondRead withholds the first finding that a batch is undecidable. A list that races with the cleaner can
 // omit a transaction once, and a stop would then offer a seek past the batch of a healthy log.
-func (w *MarkerWait) requireSecondRead(res *Result) {
+func (w *MarkerWait) requireSecondRead(res *WaitResult) {
 	if w.doubted != nil && res.Next > w.doubted.LastOffset {
 		// It has been decided after all, so the finding must not count after a seek back.
 		w.doubted = nil
 	}
 
-	found := res.Wait.Undecidable
+	found := res.Undecidable
 	if found == nil || (w.doubted != nil && w.doubted.BaseOffset <= found.LastOffset && found.BaseOffset <= w.doubted.LastOffset) {
 		return
 	}
 	w.doubted = found
-	res.Wait.Undecidable = nil
-	res.Wait.reread = true
+	res.Undecidable = nil
+	res.reread = true
 }

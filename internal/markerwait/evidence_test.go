@@ -1,4 +1,4 @@
-package pass_test
+package markerwait_test
 
 import (
 	"math/rand/v2"
@@ -8,6 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"example.com/readcommitted/abortset"
+	"example.com/readcommitted/internal/markerwait"
 	"example.com/readcommitted/internal/pass"
 	"example.com/readcommitted/internal/testkit/batchtest"
 	"example.com/readcommitted/internal/testkit/testseed"
@@ -77,11 +78,11 @@ func TestUnwrittenMarkerIsFoundWhereverResponsesEnd(t *testing.T) {
 		end := int64(len(l))
 		require.Equal(t, []int64{unmarked.first}, readUnmarked(t, r, end, func() modelLog { return l }), "seed %d", seed)
 
-		w := waitReader{in: pass.WaitInput{LastStableOffset: end, HighWatermark: end}}
+		w := waitReader{in: markerwait.WaitInput{LastStableOffset: end, HighWatermark: end}}
 		if r.IntN(3) > 0 {
-			w.wait = *pass.NewLimitedWait(1 << 20)
+			w.wait = *markerwait.NewLimitedWait(1 << 20)
 		}
-		var stop *pass.Undecidable
+		var stop *markerwait.Undecidable
 		for step := 0; stop == nil; step++ {
 			require.Less(t, step, 2000, "seed %d: no stop, at %d", seed, w.next)
 			w.in.Room = r.IntN(3) * r.IntN(2000)

@@ -1,4 +1,4 @@
-package pass
+package markerwait
 
 // The waits of many partitions share their room. One can give up its copies for another, and go back for them once
 // there is room again. That downloads nothing that a skim would not download twice too, and saves the rest.

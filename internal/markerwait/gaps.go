@@ -1,4 +1,4 @@
-package pass
+package markerwait
 
 import (
 	"encoding/binary"
@@ -27,31 +27,8 @@ import (
 // of the fetch offset and the missed one have at least one offset each.
 func MayHaveJumped(fetchOffset, base int64) bool { return base-1 > fetchOffset }
 
-// StartOf returns the offset at which a response begins, given its first batch. The header does not tell that for a
-// compressed legacy message, which has its last offset, nor for a batch that a proxy may have rebuilt.
-func StartOf(first Batch, fetchOffset int64) int64 {
-	base := first.BaseOffset()
-	doubtful := first.Magic() < 2 || ((base < fetchOffset || base == 0) && !IsDense(first))
-	latestStart := first.LastOffset() + 1 - int64(max(1, first.RecordCount()))
-	if !doubtful || !MayHaveJumped(fetchOffset, latestStart) {
-		return base
-	}
-	return FirstRecord(first)
-}
-
-// maxFirstBatchBytes bounds the memory of FirstRecord, which is in no budget.
-const maxFirstBatchBytes = 16 << 20
-
-// FirstRecord decodes a batch, and returns the offset of its first record. If it finds none, it returns the last
-// offset, which proves the least. Whoever needs the records reports the error.
-func FirstRecord(b Batch) int64 {
-	decoder := Decoder{MaxBatchBytes: maxFirstBatchBytes}
-	records, err := decoder.Append(nil, Kept{Batch: b})
-	if err != nil || len(records) == 0 {
-		return b.LastOffset()
-	}
-	return records[0].Offset
-}
+// StartFunc returns the offset at which a response begins, given its first batch. It may have to decode that.
+type StartFunc func(first batchdecode.Batch, fetchOffset int64) int64
 
 // gap is the offsets from first up to end.
 type gap struct{ first, end int64 }
@@ -82,7 +59,7 @@ func (h *heldResponse) bytes() int { return len(h.records) + len(h.list)*int(uns
 func (c *gapCheck) bytes() int { return c.held.bytes() + len(c.known)*int(unsafe.Sizeof(gap{})) }
 
 // confirm is [MarkerWait.ConfirmStart].
-func (c *gapCheck) confirm(fetchOffset int64, part *kmsg.FetchResponseTopicPartition, room int) *kmsg.FetchResponseTopicPartition {
+func (c *gapCheck) confirm(fetchOffset int64, part *kmsg.FetchResponseTopicPartition, room int, startOf StartFunc) *kmsg.FetchResponseTopicPartition {
 	suspect, held := c.suspect, c.held
 	c.suspect = gap{}
 	c.dropCopy()
@@ -92,7 +69,7 @@ func (c *gapCheck) confirm(fetchOffset int64, part *kmsg.FetchResponseTopicParti
 		// The scan passes no offset, and reports the error.
 		return part
 	}
-	shown := gap{fetchOffset, StartOf(first, fetchOffset)}
+	shown := gap{fetchOffset, startOf(first, fetchOffset)}
 	if suspect.contains(fetchOffset) {
 		// Either response may have jumped, so the lower start wins.
 		c.learn(gap{fetchOffset, min(suspect.end, shown.end)})

@@ -1,4 +1,4 @@
-package pass_test
+package markerwait_test
 
 import (
 	"testing"
@@ -6,6 +6,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"example.com/readcommitted/batchdecode"
+	"example.com/readcommitted/internal/markerwait"
 	"example.com/readcommitted/internal/pass"
 	"example.com/readcommitted/internal/testkit/batchtest"
 )
@@ -20,7 +21,7 @@ func txnAt(offset, producer int64) batchtest.Batch { return plainAt(offset).Txn(
 
 // newWaitReader begins at offset 0, far below the LSO.
 func newWaitReader(room int) *waitReader {
-	return &waitReader{in: pass.WaitInput{LastStableOffset: 100, HighWatermark: 100, Room: room}}
+	return &waitReader{in: markerwait.WaitInput{LastStableOffset: 100, HighWatermark: 100, Room: room}}
 }
 
 func (w *waitReader) receive(response ...batchtest.Entry) pass.Result {
@@ -302,7 +303,7 @@ func TestCompressedLegacyMessageStartsAtItsFirstRecord(t *testing.T) {
 
 func TestLimitedWaitReadsOnAfterASeekBack(t *testing.T) {
 	w := newWaitReader(ampleRoom)
-	w.wait = *pass.NewLimitedWait(1 << 20)
+	w.wait = *markerwait.NewLimitedWait(1 << 20)
 	w.receive(txnAt(0, 7), plainAt(1), batchtest.Commit(2, 7))
 	w.empty()
 
@@ -310,4 +311,12 @@ func TestLimitedWaitReadsOnAfterASeekBack(t *testing.T) {
 	w.in.Position = 0
 	w.receive(txnAt(0, 7), plainAt(1))
 	require.Equal(t, 2, w.fetchOffset())
+}
+
+// bases returns the base offsets of the kept batches.
+func bases(res pass.Result) (offsets []int64) {
+	for _, k := range res.Kept {
+		offsets = append(offsets, k.Batch.BaseOffset())
+	}
+	return offsets
 }

@@ -1,4 +1,4 @@
-package pass
+package markerwait
 
 import (
 	"maps"
@@ -67,8 +67,8 @@ func (l *txnLedger) restart(offset int64) {
 
 // observe records the batches that reach seen. They must come from a read that began at or below it.
 func (l *txnLedger) observe(sb *scannedBatches) {
-	for i := range sb.headers {
-		h := &sb.headers[i]
+	for i := range sb.Headers {
+		h := &sb.Headers[i]
 		if h.LastOffset < l.seen {
 			// A batch that is fetched again must not move seen back, or open its ended transaction again.
 			continue
@@ -88,7 +88,7 @@ func (l *txnLedger) observe(sb *scannedBatches) {
 		if p != nil && p.hasOpen {
 			l.endIfShown(p, h)
 		}
-		if sb.needsMarker(i) {
+		if sb.NeedsMarker(i) {
 			l.addData(p, h)
 		}
 	}

@@ -1,0 +1,54 @@
+package pass
+
+import (
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"example.com/readcommitted/internal/markerwait"
+)
+
+// This file passes a scan to Options.Wait, and the batches that it decides to the Result.
+
+// Settle decides the batches of a pending o.Wait that need no further response. Of o.Input, it uses only the conditions.
+func (s *Scanner) Settle(o Options) Result {
+	res := Result{Next: o.Offset, NextEpoch: -1}
+	res.Wait = o.Wait.Settle(o.Offset, &o.Input.WaitConditions, o.Stated)
+	res.takeDecided(&o)
+	s.anomalyOffsets = res.anomalyOffsets
+	return res
+}
+
+// applyToWait follows readHeaders.
+func (s *scratch) applyToWait(o *Options, records []byte, list []kmsg.FetchResponseTopicPartitionAbortedTransaction, res *Result) {
+	response := markerwait.Response{Batches: s.listed(records, list), List: list, Err: res.Err, Memory: o.Memory}
+	res.Wait = o.Wait.Apply(o.Offset, &o.Input, &response, o.Stated)
+	if res.Wait.UsedList {
+		res.Anomalies = s.appendDuplicates(res.Anomalies)
+	}
+	res.takeDecided(o)
+}
+
+// takeDecided completes a result that has only its Wait.
+func (r *Result) takeDecided(o *Options) {
+	r.Anomalies = append(r.Anomalies, r.Wait.Anomalies...)
+	r.Stated = r.Wait.Stated
+	r.Err = r.Wait.Err
+	for i := range r.Wait.Decided {
+		d := &r.Wait.Decided[i]
+		kept, aborted := len(r.Kept), len(r.Aborted)
+		appendTo(&d.Batches, o, r)
+		checkStated(&d.Batches, o, r)
+		if d.MayBeWrong && o.Audit != nil {
+			auditInto(&d.Batches, o.Audit, r)
+		}
+
+		switch {
+		case len(r.Kept) > kept:
+			o.Memory.Keep(d.Buffer)
+		case len(r.Aborted) > aborted:
+			// No limit counts aborted batches, so a buffered response must not keep them. The garbage collector frees this copy.
+			d.Buffer.Retain()
+		}
+		d.Buffer.Release()
+	}
+	r.Wait.Decided = nil // it refers to the scanner's memory
+}
