@@ -24,9 +24,9 @@ func BenchmarkScan(b *testing.B) {
 			b.Run(c.String(), func(b *testing.B) {
 				rp := c.response()
 				var scanner pass.Scanner
-				o := pass.Options{Audit: new(pass.Audit), Input: markerwait.WaitInput{LastStableOffset: rp.LastStableOffset, HighWatermark: rp.HighWatermark}}
+				o := pass.Options{Audit: new(pass.Audit), Input: markerwait.Input{LastStableOffset: rp.LastStableOffset, HighWatermark: rp.HighWatermark}}
 				next := func() int64 {
-					o.Wait = markerwait.NewLimitedWait(abortset.DefaultReplicaFetchBytes) // it would skip batches that it has seen
+					o.Wait = markerwait.NewLimited(abortset.DefaultReplicaFetchBytes) // it would skip batches that it has seen
 					return scanner.Scan(o, rp.RecordBatches, rp.AbortedTransactions).Next
 				}
 				scan := func() { sink += next() }

@@ -163,7 +163,7 @@ func TestOtherBacklogsUseUpNoWait(t *testing.T) {
 					}
 					c := env.Consumer(append([]kgo.Opt{rctest.FirstPartitions(test.others + 1), linkOf(env, test.bandwidth).Option(), quiet()}, test.opts...)...)
 					require.Equal(t, want, awaitFate(t, c))
-					require.Greater(t, env.Elapsed(), markerwait.MaxWaitTime, "the others have no effect")
+					require.Greater(t, env.Elapsed(), markerwait.MaxTime, "the others have no effect")
 					require.Zero(t, expiredWaits(c))
 				})
 			})

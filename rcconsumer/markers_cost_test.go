@@ -124,7 +124,7 @@ func TestCopyFromALookAheadNeedsItsOwnMarker(t *testing.T) {
 				c, stub := withCopies(t, env)
 				env.Update(func() { stub.Aborted = batchtest.Aborted(8, 1) })
 				env.AppendLog(stub, rest...)
-				require.Subset(t, []int64{2, 4, 5, 6, 7}, rctest.Offsets(rctest.Poll(c, 2*markerwait.MaxWaitTime)))
+				require.Subset(t, []int64{2, 4, 5, 6, 7}, rctest.Offsets(rctest.Poll(c, 2*markerwait.MaxTime)))
 				require.Greater(t, rctest.Position(c).Next, int64(2))
 			})
 		})

@@ -59,7 +59,7 @@ func TestSeekAfterAWrongVerdictReadsAgain(t *testing.T) {
 	for _, keepsItsRead := range []bool{false, true} {
 		t.Run(fmt.Sprint("records are buffered: ", keepsItsRead), func(t *testing.T) {
 			rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
-				stub := env.Stub(0, batchtest.Data(1, 1).Txn(7).Size(markerwait.MaxWaitBytes), batchtest.Data(2, 2).Txn(7), batchtest.Commit(3, 7), batchtest.Data(4, 4))
+				stub := env.Stub(0, batchtest.Data(1, 1).Txn(7).Size(markerwait.MaxBytes), batchtest.Data(2, 2).Txn(7), batchtest.Commit(3, 7), batchtest.Data(4, 4))
 				env.Update(func() {
 					stub.Aborted = batchtest.Aborted(7, 1)
 					stub.MaxBatches = 1

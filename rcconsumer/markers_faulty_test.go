@@ -268,7 +268,7 @@ func (c *faultyCase) mayReachLimit(l *faultyLog, t *faultyTxn, read *faultyRead)
 			reads++
 		}
 	}
-	return own*time.Duration(reads) >= markerwait.MaxWaitTime
+	return own*time.Duration(reads) >= markerwait.MaxTime
 }
 
 // The invariants that apply only to some cases.

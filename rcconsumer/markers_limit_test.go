@@ -22,7 +22,7 @@ import (
 // The tests of this file cover the limits of the default wait for a marker.
 
 // justAfterLimit allows for the timer's precision, and for a few requests.
-const justAfterLimit = markerwait.MaxWaitTime + 300*time.Millisecond
+const justAfterLimit = markerwait.MaxTime + 300*time.Millisecond
 
 // longTxn returns n records of producer 7 with the given size, their marker and a plain record.
 func longTxn(n int64, size int, marker func(offset, producer int64) batchtest.Batch) (log batchtest.Log) {
@@ -72,7 +72,7 @@ func TestTrustAbortedListWaitsForNothing(t *testing.T) {
 func TestWaitEndsAfterItsBytes(t *testing.T) {
 	kafkatest.SkipIfShort(t, "moves 300 MB")
 	const batchBytes = 100_000
-	within, beyond := int64(markerwait.MaxWaitBytes/batchBytes-5), int64(markerwait.MaxWaitBytes/batchBytes+50)
+	within, beyond := int64(markerwait.MaxBytes/batchBytes-5), int64(markerwait.MaxBytes/batchBytes+50)
 	for name, opts := range map[string][]kgo.Opt{"default": nil, "no room": {rcconsumer.BufferBytes(1 << 20)}, "PrefetchBytes": kafkaGo} {
 		t.Run(name, func(t *testing.T) {
 			rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
@@ -107,7 +107,7 @@ func TestTimerEndsTheWaitAndKeepsTheRead(t *testing.T) {
 		})
 		var warnings rctest.WarningLog
 		c := env.Consumer(rctest.StartAt(0), kgo.WithLogger(&warnings))
-		rctest.RequireEmptyPoll(t, c, markerwait.MaxWaitTime)
+		rctest.RequireEmptyPoll(t, c, markerwait.MaxTime)
 		require.Equal(t, []int64{0, 1, 2}, rctest.ReadOffsets(t, c, 3))
 		require.Less(t, env.Elapsed(), justAfterLimit)
 
@@ -266,8 +266,8 @@ func TestListedTransactionWaitsUpToTheLimit(t *testing.T) {
 		r := newReplicaRead(t, env, modestLink)
 		r.add(1, log, 0)
 		c := r.consumer()
-		r.poll(c, markerwait.MaxWaitTime, 1)
-		require.InDelta(t, markerwait.MaxWaitBytes, r.downloaded(), 4<<20)
+		r.poll(c, markerwait.MaxTime, 1)
+		require.InDelta(t, markerwait.MaxBytes, r.downloaded(), 4<<20)
 		r.finish(c)
 		require.Less(t, r.downloads(), 1.05)
 		require.Zero(t, expiredWaits(c), "it cannot leak")
@@ -313,12 +313,12 @@ func TestFailedLookAheadIsNoError(t *testing.T) {
 		t.Run(name+", and the list decides", func(t *testing.T) {
 			rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 				_, c := start(env)
-				rctest.RequireEmptyPoll(t, c, markerwait.MaxWaitTime)
+				rctest.RequireEmptyPoll(t, c, markerwait.MaxTime)
 				require.Equal(t, []int64{0, 1, 2}, rctest.ReadOffsets(t, c, 3))
 				if name != "a closed connection" { // the time does not count until the broker responds again
 					require.Less(t, env.Elapsed(), justAfterLimit)
 				}
-				require.Less(t, env.Elapsed(), 2*markerwait.MaxWaitTime)
+				require.Less(t, env.Elapsed(), 2*markerwait.MaxTime)
 				require.Equal(t, test.refused, lookAheads(env) == 1, "%d look-aheads", lookAheads(env))
 				require.Less(t, env.FetchCount(), 30)
 				rctest.RequireEmptyPoll(t, c, 10*time.Second)
@@ -433,7 +433,7 @@ func TestListDecidesAtAnyOtherMissingMarker(t *testing.T) {
 		"a listed commit":           {next: batchtest.Log{batchtest.Commit(4, 7)}, aborted: true},
 		"an unlisted abort":         {next: batchtest.Log{batchtest.Abort(4, 7)}},
 		"no marker, but listed":     {aborted: true},
-		"no marker":                 {within: markerwait.MaxWaitTime},
+		"no marker":                 {within: markerwait.MaxTime},
 	} {
 		for _, batches := range []int{0, 1} {
 			t.Run(fmt.Sprint(name, ", limit ", batches), func(t *testing.T) {

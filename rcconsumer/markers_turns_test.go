@@ -94,7 +94,7 @@ func TestFewTurnsNeedNoMoreRoundTrips(t *testing.T) {
 	})
 }
 
-// The turns take longer than markerwait.MaxWaitTime. No list has the aborted transactions.
+// The turns take longer than markerwait.MaxTime. No list has the aborted transactions.
 func TestWaitForATurnDoesNotCount(t *testing.T) {
 	const partitions = 40
 	rctest.WithEnv(t, 1, partitions, func(t *testing.T, env *rctest.Env) {
@@ -105,7 +105,7 @@ func TestWaitForATurnDoesNotCount(t *testing.T) {
 		env.Update(func() { env.FetchDelay = 300 * time.Millisecond })
 		c := env.Consumer(rctest.FirstPartitions(partitions), rcconsumer.BufferBytes(4<<20), kgo.FetchMaxPartitionBytes(50_000), rcconsumer.ReplicaFetchBytes(50_000))
 		require.Equal(t, slices.Repeat([]int64{21}, partitions), rctest.ReadOffsets(t, c, partitions))
-		require.Greater(t, env.Elapsed(), markerwait.MaxWaitTime)
+		require.Greater(t, env.Elapsed(), markerwait.MaxTime)
 	})
 }
 

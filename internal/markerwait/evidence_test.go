@@ -78,9 +78,9 @@ func TestUnwrittenMarkerIsFoundWhereverResponsesEnd(t *testing.T) {
 		end := int64(len(l))
 		require.Equal(t, []int64{unmarked.first}, readUnmarked(t, r, end, func() modelLog { return l }), "seed %d", seed)
 
-		w := waitReader{in: markerwait.WaitInput{LastStableOffset: end, HighWatermark: end}}
+		w := waitReader{in: markerwait.Input{LastStableOffset: end, HighWatermark: end}}
 		if r.IntN(3) > 0 {
-			w.wait = *markerwait.NewLimitedWait(1 << 20)
+			w.wait = *markerwait.NewLimited(1 << 20)
 		}
 		var stop *markerwait.Undecidable
 		for step := 0; stop == nil; step++ {

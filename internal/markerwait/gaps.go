@@ -17,7 +17,7 @@ import (
 //	response         ^              [-------]
 //	            fetch offset
 //
-// A later request finds those batches in the merged segment. So a MarkerWait passes such a gap only if two
+// A later request finds those batches in the merged segment. So a Wait passes such a gap only if two
 // responses have shown it, and the second was requested after the first had arrived.
 //
 // A response is one piece of one segment, so the gaps between its batches need no confirmation. That includes
@@ -44,23 +44,23 @@ type gapCheck struct {
 	known []gap
 	// suspect has been at the start of one response.
 	suspect gap
-	// held is a copy of that response, if there was room. The confirmation then needs only one batch.
-	held heldResponse
+	// copied is a copy of that response, if there was room. The confirmation then needs only one batch.
+	copied responseCopy
 }
 
-type heldResponse struct {
+type responseCopy struct {
 	records    []byte
 	list       []kmsg.FetchResponseTopicPartitionAbortedTransaction
 	firstBytes int // of its first batch
 }
 
-func (h *heldResponse) bytes() int { return len(h.records) + len(h.list)*int(unsafe.Sizeof(h.list[0])) }
+func (h *responseCopy) bytes() int { return len(h.records) + len(h.list)*int(unsafe.Sizeof(h.list[0])) }
 
-func (c *gapCheck) bytes() int { return c.held.bytes() + len(c.known)*int(unsafe.Sizeof(gap{})) }
+func (c *gapCheck) bytes() int { return c.copied.bytes() + len(c.known)*int(unsafe.Sizeof(gap{})) }
 
-// confirm is [MarkerWait.ConfirmStart].
+// confirm is [Wait.ConfirmStart].
 func (c *gapCheck) confirm(fetchOffset int64, part *kmsg.FetchResponseTopicPartition, room int, startOf StartFunc) *kmsg.FetchResponseTopicPartition {
-	suspect, held := c.suspect, c.held
+	suspect, copied := c.suspect, c.copied
 	c.suspect = gap{}
 	c.dropCopy()
 
@@ -76,26 +76,26 @@ func (c *gapCheck) confirm(fetchOffset int64, part *kmsg.FetchResponseTopicParti
 	}
 
 	switch {
-	case held.records != nil && suspect.first == fetchOffset && suspect.end <= shown.end:
+	case copied.records != nil && suspect.first == fetchOffset && suspect.end <= shown.end:
 		confirmed := *part // the end offsets of the later response are more recent
-		confirmed.RecordBatches = held.records
-		confirmed.AbortedTransactions = held.list
+		confirmed.RecordBatches = copied.records
+		confirmed.AbortedTransactions = copied.list
 		return &confirmed
 	case c.passes(shown):
 		return part
 	}
 
 	c.suspect = shown
-	response := heldResponse{records: part.RecordBatches, list: part.AbortedTransactions}
+	response := responseCopy{records: part.RecordBatches, list: part.AbortedTransactions}
 	if response.bytes() <= room {
 		// The response itself cannot wait, because the confirmation may need its share of the budget.
-		c.held = heldResponse{records: slices.Clone(response.records), list: slices.Clone(response.list), firstBytes: len(first.Bytes())}
+		c.copied = responseCopy{records: slices.Clone(response.records), list: slices.Clone(response.list), firstBytes: len(first.Bytes())}
 	}
 	return nil
 }
 
 // dropCopy has the suspect gap confirmed by a response of the ordinary size.
-func (c *gapCheck) dropCopy() { c.held = heldResponse{} }
+func (c *gapCheck) dropCopy() { c.copied = responseCopy{} }
 
 func (c *gapCheck) passes(g gap) bool {
 	return !MayHaveJumped(g.first, g.end) || slices.ContainsFunc(c.known, func(k gap) bool { return k.first <= g.first && g.end <= k.end })

@@ -58,7 +58,7 @@ type txnLedger struct {
 func (l *txnLedger) restart(offset int64) {
 	for _, p := range l.producers {
 		// An open transaction would take a later marker for its own after a jump forwards. After a jump back, the
-		// producer's earlier batches would open no transaction, and MarkerWait.decide would loop forever.
+		// producer's earlier batches would open no transaction, and Wait.decide would loop forever.
 		p.hasOpen = false
 	}
 	l.seen = offset
@@ -66,7 +66,7 @@ func (l *txnLedger) restart(offset int64) {
 }
 
 // observe records the batches that reach seen. They must come from a read that began at or below it.
-func (l *txnLedger) observe(sb *scannedBatches) {
+func (l *txnLedger) observe(sb *batchRun) {
 	for i := range sb.Headers {
 		h := &sb.Headers[i]
 		if h.LastOffset < l.seen {

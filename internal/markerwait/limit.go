@@ -11,19 +11,19 @@ import (
 )
 
 // Without a limit, one large or slow transaction delays its partition for as long as its download takes, and one
-// missing marker stops it. So a limited MarkerWait gives up on a distant marker, and lets the lists decide:
+// missing marker stops it. So a limited Wait gives up on a distant marker, and lets the lists decide:
 //
 //	producer 7    ? ? ? ? ? ? ? ? ? ? ? ? ? ? ? ? ? ? ?     A
 //	              |---------|                       |
-//	              ReplicaFetchBytes                 MaxWaitBytes, or MaxWaitTime
+//	              ReplicaFetchBytes                 MaxBytes, or MaxTime
 //
 // A replica that has caught up can omit the transaction from the lists of its first ReplicaFetchBytes; see
 // [abortset.Doubt]. So those bytes are read in any case, and every list counts for all batches that wait.
 
 // The limits of a wait, from a transaction's first waiting batch.
 const (
-	MaxWaitBytes = 32 << 20
-	MaxWaitTime  = 5 * time.Second
+	MaxBytes = 32 << 20
+	MaxTime  = 5 * time.Second
 )
 
 // Waited is the time for which a batch has waited for its marker.
@@ -120,7 +120,7 @@ func (t *txnWait) name(from, to int64) {
 type waitLimit struct {
 	replicaFetchBytes int64
 
-	clock time.Duration // the sum of the calls of MarkerWait.Elapse
+	clock time.Duration // the sum of the calls of Wait.Elapse
 	txns  map[int64][]*txnWait
 	count int // of txns, as of the latest trim
 	// The batches below trustedBelow do not wait, because no read gets beyond it.

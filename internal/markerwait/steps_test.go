@@ -11,7 +11,7 @@ import (
 	"example.com/readcommitted/internal/testkit/batchtest"
 )
 
-// These tests give a MarkerWait chosen responses, each with an empty list of aborted transactions.
+// These tests give a Wait chosen responses, each with an empty list of aborted transactions.
 
 const ampleRoom = 1 << 20
 
@@ -21,7 +21,7 @@ func txnAt(offset, producer int64) batchtest.Batch { return plainAt(offset).Txn(
 
 // newWaitReader begins at offset 0, far below the LSO.
 func newWaitReader(room int) *waitReader {
-	return &waitReader{in: markerwait.WaitInput{LastStableOffset: 100, HighWatermark: 100, Room: room}}
+	return &waitReader{in: markerwait.Input{LastStableOffset: 100, HighWatermark: 100, Room: room}}
 }
 
 func (w *waitReader) receive(response ...batchtest.Entry) pass.Result {
@@ -303,7 +303,7 @@ func TestCompressedLegacyMessageStartsAtItsFirstRecord(t *testing.T) {
 
 func TestLimitedWaitReadsOnAfterASeekBack(t *testing.T) {
 	w := newWaitReader(ampleRoom)
-	w.wait = *markerwait.NewLimitedWait(1 << 20)
+	w.wait = *markerwait.NewLimited(1 << 20)
 	w.receive(txnAt(0, 7), plainAt(1), batchtest.Commit(2, 7))
 	w.empty()
 

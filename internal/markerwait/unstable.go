@@ -21,7 +21,7 @@ import (
 
 // unstableCopies holds consecutive batches from look-aheads. The zero value is empty.
 type unstableCopies struct {
-	copies []scannedBatches
+	copies []batchRun
 	from   int64 // the fetch offset that has brought the first
 	bytes  int
 }
@@ -45,7 +45,7 @@ func (u *unstableCopies) first(offset int64) (lastOffset int64, ok bool) {
 }
 
 // add copies the new batches of a response if they fit the room, and if no offset is missing before them.
-func (u *unstableCopies) add(sb *scannedBatches, fetchOffset int64, room int) {
+func (u *unstableCopies) add(sb *batchRun, fetchOffset int64, room int) {
 	if len(u.copies) == 0 {
 		u.from = fetchOffset
 	}
@@ -55,13 +55,13 @@ func (u *unstableCopies) add(sb *scannedBatches, fetchOffset int64, room int) {
 		return
 	}
 	added = added.clone(nil) // take may split it, and a buffer can have only one owner
-	added.unlisted = true
+	added.unstable = true
 	u.copies = append(u.copies, added)
 	u.bytes += memory
 }
 
 // take removes and returns the batches below an offset.
-func (u *unstableCopies) take(below int64) (taken []scannedBatches) {
+func (u *unstableCopies) take(below int64) (taken []batchRun) {
 	for len(u.copies) > 0 {
 		first, rest := u.copies[0].split(scanned.IndexOf(u.copies[0].Headers, below))
 		if len(first.Headers) == 0 {
@@ -82,23 +82,23 @@ func (u *unstableCopies) take(below int64) (taken []scannedBatches) {
 }
 
 // HasUnstable reports whether the wait has copies from look-aheads. It is false for nil.
-func (w *MarkerWait) HasUnstable() bool { return w != nil && len(w.unstable.copies) > 0 }
+func (w *Wait) HasUnstable() bool { return w != nil && len(w.unstable.copies) > 0 }
 
 // DropUnstable frees those copies.
-func (w *MarkerWait) DropUnstable() { w.unstable = unstableCopies{} }
+func (w *Wait) DropUnstable() { w.unstable = unstableCopies{} }
 
 // UsesUnstable reports whether copies take the place of the next response, if that has the given LSO. Scan it then,
 // even if it has no records. UsesUnstable is false for nil.
-func (w *MarkerWait) UsesUnstable(decided, lso int64) bool {
-	if w == nil || !w.keepsResponse() {
+func (w *Wait) UsesUnstable(decided, lso int64) bool {
+	if w == nil || !w.usesBatches() {
 		return false
 	}
 	lastOffset, ok := w.unstable.first(w.FetchOffset(decided))
 	return ok && lastOffset < lso
 }
 
-// keepUnstable copies the response to a look-ahead.
-func (w *MarkerWait) keepUnstable(r *listedResponse, room int) {
+// copyUnstable copies the response to a look-ahead.
+func (w *Wait) copyUnstable(r *listedResponse, room int) {
 	// Without a topic ID, a copy and its marker may be of different logs, and no list would show that.
 	if !w.in.ByName {
 		w.unstable.add(&r.batches, r.from, room)
@@ -106,7 +106,7 @@ func (w *MarkerWait) keepUnstable(r *listedResponse, room int) {
 }
 
 // scanUnstable applies the copies below the LSO as if they were the response.
-func (w *MarkerWait) scanUnstable(res *WaitResult) {
+func (w *Wait) scanUnstable(res *Result) {
 	from, size := w.FetchOffset(res.Next), 0
 	w.unstable.take(from)
 	for _, sb := range w.unstable.take(w.in.LastStableOffset) {
@@ -117,7 +117,7 @@ func (w *MarkerWait) scanUnstable(res *WaitResult) {
 	}
 	w.copying = true
 
-	waits := w.decide(new(scannedBatches), nil, res)
+	waits := w.decide(new(batchRun), nil, res)
 	w.decidedLittle = res.Released < size/2
 	w.finishDecision(res)
 	w.trim(maxLedgerBytes)

@@ -8,7 +8,7 @@ import (
 	"example.com/readcommitted/internal/stated"
 )
 
-// This file turns the outcomes of a MarkerWait into verdicts.
+// This file turns the outcomes of a Wait into verdicts.
 
 // Undecidable is a batch whose marker may be lost.
 type Undecidable struct {
@@ -36,7 +36,7 @@ func contradictedAcrossGap(h *abortset.Batch, t *txn) *Undecidable {
 
 // decide moves the leading batches whose outcomes are known to res: first from w.waiting, and then from fresh,
 // which is a part of r. Without a response, r is nil. decide reports whether w.head must wait for its marker.
-func (w *MarkerWait) decide(fresh *scannedBatches, r *listedResponse, res *WaitResult) (waits bool) {
+func (w *Wait) decide(fresh *batchRun, r *listedResponse, res *Result) (waits bool) {
 	if len(w.waiting) == 0 && len(fresh.Headers) == 0 {
 		// head had no room for a copy. The loop would find nothing undecided and end the skim, so the same batches
 		// would be fetched forever.
@@ -51,7 +51,7 @@ func (w *MarkerWait) decide(fresh *scannedBatches, r *listedResponse, res *WaitR
 			sb = &w.waiting[0]
 		}
 
-		var decided scannedBatches
+		var decided batchRun
 		decided, *sb = sb.split(w.judge(sb, sb == fresh, res))
 		if len(decided.Headers) > 0 {
 			decided.buffer.Retain()
@@ -86,7 +86,7 @@ func (w *MarkerWait) decide(fresh *scannedBatches, r *listedResponse, res *WaitR
 }
 
 // observeAgain teaches the ledger the transaction of head, which it has forgotten.
-func (w *MarkerWait) observeAgain(fresh *scannedBatches, r *listedResponse) {
+func (w *Wait) observeAgain(fresh *batchRun, r *listedResponse) {
 	// Without the bookmark, each overlapping transaction would be skimmed from its start.
 	w.ledger.addBookmark()
 	w.ledger.restart(w.head.BaseOffset)
@@ -102,7 +102,7 @@ func (w *MarkerWait) observeAgain(fresh *scannedBatches, r *listedResponse) {
 }
 
 // headWaits reports whether to read on for head, whose transaction is open. Otherwise it must be fetched again.
-func (w *MarkerWait) headWaits() bool {
+func (w *Wait) headWaits() bool {
 	if w.limit == nil {
 		return true
 	}
@@ -117,19 +117,19 @@ func (w *MarkerWait) headWaits() bool {
 
 // copyReadsOn reports whether head is a copy from a look-ahead, and the log has more to read. No list can decide such a
 // copy, so a limit has it fetched again, with all batches after it. The time limit is not worth that.
-func (w *MarkerWait) copyReadsOn(t *txnWait) bool {
-	if len(w.waiting) == 0 || !w.waiting[0].unlisted || w.head.LastOffset < w.limit.trustedBelow || t.bytes >= MaxWaitBytes {
+func (w *Wait) copyReadsOn(t *txnWait) bool {
+	if len(w.waiting) == 0 || !w.waiting[0].unstable || w.head.LastOffset < w.limit.trustedBelow || t.bytes >= MaxBytes {
 		return false
 	}
 	return w.hasStableRecords(w.ledger.seen) || (w.mayLookAhead(t) && w.ledger.seen < w.in.HighWatermark)
 }
 
-func (w *MarkerWait) await(h *abortset.Batch) *txnWait {
+func (w *Wait) await(h *abortset.Batch) *txnWait {
 	return w.limit.await(h, w.ledger.seen, w.in.Earlier)
 }
 
 // limitReached reports whether the lists decide a batch whose marker has not been read.
-func (w *MarkerWait) limitReached(h *abortset.Batch, t *txnWait) bool {
+func (w *Wait) limitReached(h *abortset.Batch, t *txnWait) bool {
 	switch {
 	case h.LastOffset < w.limit.trustedBelow:
 		return true
@@ -139,25 +139,25 @@ func (w *MarkerWait) limitReached(h *abortset.Batch, t *txnWait) bool {
 		return true
 	case w.in.Proof.Pending(h.LastOffset, w.ledger.seen):
 		// The responses of this read end at other offsets, so one may reach the byte limit just before the proof.
-		return w.limit.clock-t.began > MaxWaitTime
+		return w.limit.clock-t.began > MaxTime
 	case t.named(h) && !w.statesCommit(h) && !w.hasStableRecords(w.ledger.seen) && !w.mayLookAhead(t):
 		// It cannot leak, and nothing is left to read. Until then it waits like any other: a list also names a committed
 		// transaction whose marker was never written, if the producer's next one aborts.
 		return true
 	default:
-		return t.bytes >= MaxWaitBytes || w.limit.clock-t.began > MaxWaitTime
+		return t.bytes >= MaxBytes || w.limit.clock-t.began > MaxTime
 	}
 }
 
 // statesCommit reports whether an entry would return a batch in spite of the lists. That can leak.
-func (w *MarkerWait) statesCommit(h *abortset.Batch) bool {
+func (w *Wait) statesCommit(h *abortset.Batch) bool {
 	entry := stated.Covering(w.stated, h)
 	return entry != nil && entry.Committed
 }
 
 // needsLists reports whether all lists so far may have omitted the transaction, and a later one would not.
-func (w *MarkerWait) needsLists(t *txnWait) bool {
-	if len(w.waiting) > 0 && w.waiting[0].unlisted {
+func (w *Wait) needsLists(t *txnWait) bool {
+	if len(w.waiting) > 0 && w.waiting[0].unstable {
 		return false // no list decides this copy, and the second read has its own
 	}
 	return t.listedBytes < w.limit.replicaFetchBytes && w.hasStableRecords(t.listedTo)
@@ -165,7 +165,7 @@ func (w *MarkerWait) needsLists(t *txnWait) bool {
 
 // judge replaces the list's verdicts with the markers', and returns the index of the first batch that it
 // cannot decide. fresh is set if no marker was read later than the batches.
-func (w *MarkerWait) judge(sb *scannedBatches, fresh bool, res *WaitResult) int {
+func (w *Wait) judge(sb *batchRun, fresh bool, res *Result) int {
 	for i := range sb.Headers {
 		if !sb.NeedsMarker(i) {
 			// A batch that compaction has emptied does not wait either. Its marker may be gone, so it could wait
@@ -175,8 +175,8 @@ func (w *MarkerWait) judge(sb *scannedBatches, fresh bool, res *WaitResult) int 
 
 		var decided bool
 		switch t, open := w.ledger.find(&sb.Headers[i]); {
-		case sb.unlisted:
-			decided = t != nil && sb.judgeUnlisted(i, t)
+		case sb.unstable:
+			decided = t != nil && sb.judgeUnstable(i, t)
 		case t != nil:
 			decided = w.judgeEnded(sb, i, t, fresh, res)
 		case open && w.limit != nil:
@@ -191,8 +191,8 @@ func (w *MarkerWait) judge(sb *scannedBatches, fresh bool, res *WaitResult) int 
 	return len(sb.Headers)
 }
 
-// judgeUnlisted decides batch i of a look-ahead, if the end of its transaction t is beyond doubt.
-func (sb *scannedBatches) judgeUnlisted(i int, t *txn) (decided bool) {
+// judgeUnstable decides batch i of a look-ahead, if the end of its transaction t is beyond doubt.
+func (sb *batchRun) judgeUnstable(i int, t *txn) (decided bool) {
 	if sb.Headers[i].BaseOffset < t.unbrokenFrom { // also if its marker is gone
 		return false
 	}
@@ -204,7 +204,7 @@ func (sb *scannedBatches) judgeUnlisted(i int, t *txn) (decided bool) {
 }
 
 // judgeOpen lets the lists decide batch i once its wait has reached a limit.
-func (w *MarkerWait) judgeOpen(sb *scannedBatches, i int, fresh bool, res *WaitResult) (decided bool) {
+func (w *Wait) judgeOpen(sb *batchRun, i int, fresh bool, res *Result) (decided bool) {
 	h := &sb.Headers[i]
 	t := w.await(h)
 	if !w.limitReached(h, t) || (!fresh && w.gapFollows(h)) {
@@ -227,7 +227,7 @@ func (w *MarkerWait) judgeOpen(sb *scannedBatches, i int, fresh bool, res *WaitR
 }
 
 // judgeEnded decides batch i, whose transaction is t.
-func (w *MarkerWait) judgeEnded(sb *scannedBatches, i int, t *txn, fresh bool, res *WaitResult) (decided bool) {
+func (w *Wait) judgeEnded(sb *batchRun, i int, t *txn, fresh bool, res *Result) (decided bool) {
 	h := &sb.Headers[i]
 	verdict, anomaly := abortset.Deliver, abortset.Contradicted
 	if t.ending == aborted {
@@ -277,7 +277,7 @@ func (w *MarkerWait) judgeEnded(sb *scannedBatches, i int, t *txn, fresh bool, r
 
 // listsConfirm reports whether the wait is limited, and the lists give batch i the outcome of the marker that ends t.
 // To be wrong, a list would have to omit the batch, and the cleaner to remove it and later its marker during one wait.
-func (w *MarkerWait) listsConfirm(sb *scannedBatches, i int, t *txn) bool {
+func (w *Wait) listsConfirm(sb *batchRun, i int, t *txn) bool {
 	switch {
 	case w.limit == nil:
 		return false
@@ -289,7 +289,7 @@ func (w *MarkerWait) listsConfirm(sb *scannedBatches, i int, t *txn) bool {
 }
 
 // judgeUnmarked decides batch i of a transaction that has ended as markerGone.
-func (w *MarkerWait) judgeUnmarked(sb *scannedBatches, i int, t *txn, res *WaitResult) (decided bool) {
+func (w *Wait) judgeUnmarked(sb *batchRun, i int, t *txn, res *Result) (decided bool) {
 	if sb.useStated(w.stated, i, res) {
 		return true
 	}
@@ -309,7 +309,7 @@ func (w *MarkerWait) judgeUnmarked(sb *scannedBatches, i int, t *txn, res *WaitR
 }
 
 // judgeAcrossGap decides batch i, whose list contradicts a marker after an offset gap.
-func (w *MarkerWait) judgeAcrossGap(sb *scannedBatches, i int, t *txn, res *WaitResult) (decided bool) {
+func (w *Wait) judgeAcrossGap(sb *batchRun, i int, t *txn, res *Result) (decided bool) {
 	h := &sb.Headers[i]
 	switch {
 	case w.limit != nil && t.ending == aborted && w.limit.findNamed(h) != nil: // another list agrees with the marker
@@ -332,7 +332,7 @@ func (w *MarkerWait) judgeAcrossGap(sb *scannedBatches, i int, t *txn, res *Wait
 }
 
 // listVerdict drops batch i if its own list or any other has its transaction.
-func (w *MarkerWait) listVerdict(sb *scannedBatches, i int, res *WaitResult) abortset.Verdict {
+func (w *Wait) listVerdict(sb *batchRun, i int, res *Result) abortset.Verdict {
 	w.limit.listsUsed = true
 	if sb.Verdicts[i] == abortset.Drop {
 		return abortset.Drop
@@ -349,7 +349,7 @@ func (w *MarkerWait) listVerdict(sb *scannedBatches, i int, res *WaitResult) abo
 }
 
 // report adds an anomaly at batch i.
-func (sb *scannedBatches) report(kind abortset.AnomalyKind, i int, res *WaitResult) {
+func (sb *batchRun) report(kind abortset.AnomalyKind, i int, res *Result) {
 	h := &sb.Headers[i]
 	first := h.BaseOffset
 	if sb.Infos[i].BaseUnknown {
@@ -358,20 +358,20 @@ func (sb *scannedBatches) report(kind abortset.AnomalyKind, i int, res *WaitResu
 	res.Anomalies = append(res.Anomalies, abortset.Anomaly{Kind: kind, ProducerID: h.ProducerID, Offset: first, FirstOffset: -1, Batch: -1})
 }
 
-func (w *MarkerWait) warn(u *Undecidable, res *WaitResult) {
+func (w *Wait) warn(u *Undecidable, res *Result) {
 	if res.Unconfirmed == nil && !w.in.HidesMarkers {
 		res.Unconfirmed = u
 	}
 }
 
 // gapFollows reports whether a copy of an open transaction's batch is useless, because it must be read again.
-func (w *MarkerWait) gapFollows(h *abortset.Batch) bool {
+func (w *Wait) gapFollows(h *abortset.Batch) bool {
 	return !w.in.HidesMarkers && w.ledger.gapFollows(h)
 }
 
 // requireSecondRead withholds the first finding that a batch is undecidable. A list that races with the cleaner can
 // omit a transaction once, and a stop would then offer a seek past the batch of a healthy log.
-func (w *MarkerWait) requireSecondRead(res *WaitResult) {
+func (w *Wait) requireSecondRead(res *Result) {
 	if w.doubted != nil && res.Next > w.doubted.LastOffset {
 		// It has been decided after all, so the finding must not count after a seek back.
 		w.doubted = nil

@@ -40,12 +40,12 @@ import (
 //
 // This file chooses the next request, wait_verdicts.go decides batches, and wait_limit.go measures a limited wait.
 
-// waitState says where the next response of a MarkerWait begins.
-type waitState uint8
+// readState says where the next response of a Wait begins.
+type readState uint8
 
 const (
 	// nothingWaits reads on at the decided offset.
-	nothingWaits waitState = iota
+	nothingWaits readState = iota
 	// buffering reads on after the waiting batches, and adds to them. Without room it leads to skimming,
 	// and at the LSO to lookingAhead.
 	buffering
@@ -57,14 +57,14 @@ const (
 	listing
 )
 
-// MarkerWait decides the batches of one partition by their markers. Pass it to each scan in Options.Wait. The zero
+// Wait decides the batches of one partition by their markers. Pass it to each scan in Options.Wait. The zero
 // value has read nothing, and has no limit. It is not safe for concurrent use.
-type MarkerWait struct {
-	state waitState
+type Wait struct {
+	state readState
 	// head is the first undecided batch, unless nothing waits.
 	head abortset.Batch
 	// waiting holds copies of the batches from head on, without a break, or is empty. Their verdicts are the lists'.
-	waiting []scannedBatches
+	waiting []batchRun
 	// copyBytes is the memory of waiting.
 	copyBytes int
 	// copying is set if the latest batches that could wait have found room, so that more may follow them.
@@ -78,7 +78,7 @@ type MarkerWait struct {
 	stated   []stated.Outcome // as of the latest scan
 
 	// in describes the latest response. Its Replica is the one whose log the next four fields describe.
-	in     WaitInput
+	in     Input
 	ledger txnLedger
 	gaps   gapCheck
 	// doubted is a batch that one read has found undecidable, or nil.
@@ -88,7 +88,7 @@ type MarkerWait struct {
 
 	// newFrom is the lowest offset that no response before the latest had shown.
 	newFrom int64
-	// rereadTo follows the markers that have been read again because of WaitInput.ByName. They are trusted from then on.
+	// rereadTo follows the markers that have been read again because of Input.ByName. They are trusted from then on.
 	rereadTo int64
 
 	// Without a limit, misses counts the look-aheads that found no marker for head, while the decided offset was missedFrom.
@@ -96,14 +96,14 @@ type MarkerWait struct {
 	missedFrom int64
 }
 
-// NewLimitedWait returns a wait in which the lists decide a transaction whose marker is far away or missing.
+// NewLimited returns a wait in which the lists decide a transaction whose marker is far away or missing.
 // replicaFetchBytes is as in [abortset.Doubt].
-func NewLimitedWait(replicaFetchBytes int) *MarkerWait {
-	return &MarkerWait{limit: &waitLimit{replicaFetchBytes: int64(replicaFetchBytes)}}
+func NewLimited(replicaFetchBytes int) *Wait {
+	return &Wait{limit: &waitLimit{replicaFetchBytes: int64(replicaFetchBytes)}}
 }
 
-// WaitInput describes a response to a MarkerWait.
-type WaitInput struct {
+// Input describes a response to a Wait.
+type Input struct {
 	Replica int32
 	// ByName is set if the request had no topic ID, so that the response may be from a recreated topic.
 	ByName                          bool
@@ -111,11 +111,11 @@ type WaitInput struct {
 
 	Position int64 // a seek or an eviction is unlikely to go below it
 	Room     int   // the bytes by which the wait may grow
-	WaitConditions
+	Conditions
 }
 
-// WaitConditions is the input that can change without a response.
-type WaitConditions struct {
+// Conditions is the input that can change without a response.
+type Conditions struct {
 	NoLookAhead bool // the next request must be at read_committed
 	// A look-ahead begins only once a batch has waited for Patience, as of Now.
 	Patience time.Duration
@@ -124,7 +124,7 @@ type WaitConditions struct {
 	// Only for a limited wait:
 	HidesMarkers bool   // the broker may serve no markers, or remove them at any time
 	Earlier      Waited // counts towards the limit of that batch
-	Proof        Proof  // of an earlier result, even from another MarkerWait
+	Proof        Proof  // of an earlier result, even from another Wait
 }
 
 // Response has the valid batches of a response, with the verdicts of its list alone.
@@ -145,8 +145,8 @@ type Decided struct {
 	MayBeWrong bool
 }
 
-// WaitResult is the effect of a response on a MarkerWait.
-type WaitResult struct {
+// Result is the effect of a response on a Wait.
+type Result struct {
 	Decided   []Decided // in offset order
 	Next      int64     // follows the last decided batch
 	Anomalies []abortset.Anomaly
@@ -181,17 +181,17 @@ const (
 )
 
 // Pending reports whether a batch waits for its marker. It is false for nil.
-func (w *MarkerWait) Pending() bool { return w != nil && w.state != nothingWaits }
+func (w *Wait) Pending() bool { return w != nil && w.state != nothingWaits }
 
 // Stalled reports whether a batch waits, and the latest response has mostly added to the undecided ones.
 // It is false for nil.
-func (w *MarkerWait) Stalled() bool { return w.Pending() && w.decidedLittle }
+func (w *Wait) Stalled() bool { return w.Pending() && w.decidedLittle }
 
 // LooksAhead reports whether the next request must be at read_uncommitted. It is false for nil.
-func (w *MarkerWait) LooksAhead() bool { return w != nil && w.state == lookingAhead }
+func (w *Wait) LooksAhead() bool { return w != nil && w.state == lookingAhead }
 
 // WantsLookAhead reports whether a batch waits, and only a request at read_uncommitted can find its marker now.
-func (w *MarkerWait) WantsLookAhead() bool {
+func (w *Wait) WantsLookAhead() bool {
 	if !w.Pending() || w.in.NoLookAhead || w.hasStableRecords(w.FetchOffset(0)) {
 		return false
 	}
@@ -199,20 +199,20 @@ func (w *MarkerWait) WantsLookAhead() bool {
 }
 
 // LookAheadAt returns when a look-ahead is due that the wait has put off, or the zero time. It is that for nil.
-func (w *MarkerWait) LookAheadAt() time.Time {
+func (w *Wait) LookAheadAt() time.Time {
 	if !w.WantsLookAhead() || w.state != buffering {
 		return time.Time{}
 	}
 	return w.patientUntil()
 }
 
-func (w *MarkerWait) patientUntil() time.Time { return w.waiting[0].waitingSince.Add(w.in.Patience) }
+func (w *Wait) patientUntil() time.Time { return w.waiting[0].waitingSince.Add(w.in.Patience) }
 
-// keepsResponse reports whether the next response continues the decided or waiting batches, at read_committed.
-func (w *MarkerWait) keepsResponse() bool { return w.state == nothingWaits || w.state == buffering }
+// usesBatches reports whether the next response continues the decided or waiting batches, at read_committed.
+func (w *Wait) usesBatches() bool { return w.state == nothingWaits || w.state == buffering }
 
 // FetchOffset returns the offset of the next request, given the end of the decided batches.
-func (w *MarkerWait) FetchOffset(decided int64) int64 {
+func (w *Wait) FetchOffset(decided int64) int64 {
 	switch w.state {
 	case nothingWaits:
 		return decided
@@ -228,7 +228,7 @@ func (w *MarkerWait) FetchOffset(decided int64) int64 {
 // ConfirmStart precedes the scan of a response with records, unless the caller has confirmed the gap at its start.
 // The response must have been requested after the previous one had arrived. ConfirmStart returns the response to
 // scan, which may be a copy of the previous one. If it returns nil, the same offset must be fetched again.
-func (w *MarkerWait) ConfirmStart(decided int64, in *WaitInput, part *kmsg.FetchResponseTopicPartition, startOf StartFunc) *kmsg.FetchResponseTopicPartition {
+func (w *Wait) ConfirmStart(decided int64, in *Input, part *kmsg.FetchResponseTopicPartition, startOf StartFunc) *kmsg.FetchResponseTopicPartition {
 	w.use(in)
 	if in.HidesMarkers && w.ConfirmationBytes() == 0 {
 		// Such a broker has a gap for each transaction, and not Kafka's cleaner.
@@ -239,17 +239,17 @@ func (w *MarkerWait) ConfirmStart(decided int64, in *WaitInput, part *kmsg.Fetch
 
 // ConfirmationBytes limits a request that only confirms the start of the previous response, or returns 0.
 // It is 0 for nil.
-func (w *MarkerWait) ConfirmationBytes() int {
+func (w *Wait) ConfirmationBytes() int {
 	if w == nil {
 		return 0
 	}
-	return w.gaps.held.firstBytes
+	return w.gaps.copied.firstBytes
 }
 
 // UsefulBytes limits a request for batches that were seen before, or returns 0. Those of an open transaction need
 // room, or they would be downloaded a third time. size estimates the bytes of a number of offsets.
-func (w *MarkerWait) UsefulBytes(decided int64, size func(offsets int64) int64, room func() int64) int64 {
-	if !w.keepsResponse() {
+func (w *Wait) UsefulBytes(decided int64, size func(offsets int64) int64, room func() int64) int64 {
+	if !w.usesBatches() {
 		// A skim keeps no batches, so a limit would only add requests.
 		return 0
 	}
@@ -270,7 +270,7 @@ func (w *MarkerWait) UsefulBytes(decided int64, size func(offsets int64) int64, 
 }
 
 // mayWait reports whether the batches of an open transaction may still have to wait.
-func (w *MarkerWait) mayWait(open openTxn) bool {
+func (w *Wait) mayWait(open openTxn) bool {
 	if w.limit == nil {
 		return true
 	}
@@ -280,22 +280,22 @@ func (w *MarkerWait) mayWait(open openTxn) bool {
 }
 
 // Bytes returns the memory of the waiting batches and the outcomes.
-func (w *MarkerWait) Bytes() int {
+func (w *Wait) Bytes() int {
 	return w.copyBytes + w.unstable.bytes + w.ledger.bytes + w.ledger.bookmarkBytes() + w.gaps.bytes() + w.limit.bytes()
 }
 
 // Missing returns the batch after the decided offset, if it has no marker up to the end of the log.
-func (w *MarkerWait) Missing(decided int64) (head abortset.Batch, missing bool) {
+func (w *Wait) Missing(decided int64) (head abortset.Batch, missing bool) {
 	return w.head, w.misses > 0 && w.missedFrom == decided
 }
 
 // Drop has all batches after the decided ones fetched again. The outcomes stay known.
-func (w *MarkerWait) Drop() {
+func (w *Wait) Drop() {
 	w.dropWaiting()
 	w.DropUnstable()
 }
 
-func (w *MarkerWait) dropWaiting() {
+func (w *Wait) dropWaiting() {
 	w.state = nothingWaits
 	w.waiting = nil
 	w.copyBytes = 0
@@ -304,15 +304,15 @@ func (w *MarkerWait) dropWaiting() {
 }
 
 // Forget drops the waiting batches and all outcomes, because the log may have changed from the decided offset on.
-func (w *MarkerWait) Forget(decided int64) {
-	*w = MarkerWait{limit: w.limit}
+func (w *Wait) Forget(decided int64) {
+	*w = Wait{limit: w.limit}
 	if w.limit != nil {
 		w.limit.restart(decided)
 	}
 }
 
 // DroppedByList reports whether the lists alone have dropped a batch, and their verdict would apply again.
-func (w *MarkerWait) DroppedByList() bool {
+func (w *Wait) DroppedByList() bool {
 	if w == nil || w.limit == nil {
 		return false
 	}
@@ -325,28 +325,28 @@ func (w *MarkerWait) DroppedByList() bool {
 }
 
 // Limited reports whether the lists can decide a batch. It is false for nil.
-func (w *MarkerWait) Limited() bool { return w != nil && w.limit != nil }
+func (w *Wait) Limited() bool { return w != nil && w.limit != nil }
 
 // Elapse adds to the time of a limited wait that is pending, and returns that of its first batch. Call Settle next.
-func (w *MarkerWait) Elapse(d time.Duration) Waited {
+func (w *Wait) Elapse(d time.Duration) Waited {
 	t := w.await(&w.head)
 	w.limit.clock += d
 	return Waited{ProducerID: w.head.ProducerID, LastOffset: w.head.LastOffset, For: w.limit.clock - t.began}
 }
 
 // GiveUp ends a limited wait that is pending, because no response gets beyond its fetch offset. Call Settle next.
-func (w *MarkerWait) GiveUp(decided int64) { w.limit.trustedBelow = w.FetchOffset(decided) }
+func (w *Wait) GiveUp(decided int64) { w.limit.trustedBelow = w.FetchOffset(decided) }
 
 // Expire is like GiveUp, but a transaction whose lists may be incomplete still waits.
-func (w *MarkerWait) Expire() {
+func (w *Wait) Expire() {
 	for t := range w.limit.all {
-		t.began = w.limit.clock - 2*MaxWaitTime
+		t.began = w.limit.clock - 2*MaxTime
 	}
 }
 
-// Empty applies a response without records that was at the end of the readable log. It returns WaitResult.Misses.
+// Empty applies a response without records that was at the end of the readable log. It returns Result.Misses.
 // Call Settle next.
-func (w *MarkerWait) Empty(decided int64, in *WaitInput) (misses int) {
+func (w *Wait) Empty(decided int64, in *Input) (misses int) {
 	w.use(in)
 	w.gaps.dropCopy() // the next request may be at another isolation level
 	switch {
@@ -369,7 +369,7 @@ func (w *MarkerWait) Empty(decided int64, in *WaitInput) (misses int) {
 }
 
 // miss handles a look-ahead that has reached the end of the log without the marker.
-func (w *MarkerWait) miss(decided int64) (misses int) {
+func (w *Wait) miss(decided int64) (misses int) {
 	if w.misses%rereadMisses == 0 {
 		// Compaction may have removed head together with its marker, and the wait would then never end. Only a Fetch at
 		// head shows that.
@@ -381,23 +381,23 @@ func (w *MarkerWait) miss(decided int64) (misses int) {
 }
 
 // Apply takes a response that was fetched at FetchOffset. decided is the end of the decided batches.
-func (w *MarkerWait) Apply(decided int64, in *WaitInput, r *Response, entries []stated.Outcome) WaitResult {
-	res := WaitResult{Next: decided, Err: r.Err}
+func (w *Wait) Apply(decided int64, in *Input, r *Response, entries []stated.Outcome) Result {
+	res := Result{Next: decided, Err: r.Err}
 	w.stated = entries
 	w.apply(in, r, &res)
 	return res
 }
 
 // Settle decides the batches of a pending wait that need no further response.
-func (w *MarkerWait) Settle(decided int64, c *WaitConditions, entries []stated.Outcome) WaitResult {
-	res := WaitResult{Next: decided}
-	w.in.WaitConditions = *c
+func (w *Wait) Settle(decided int64, c *Conditions, entries []stated.Outcome) Result {
+	res := Result{Next: decided}
+	w.in.Conditions = *c
 	w.stated = entries
 	w.settle(&res)
 	return res
 }
 
-func (w *MarkerWait) apply(in *WaitInput, r *Response, res *WaitResult) {
+func (w *Wait) apply(in *Input, r *Response, res *Result) {
 	fetchOffset, lookedAhead := w.FetchOffset(res.Next), w.LooksAhead()
 	w.use(in)
 	if w.UsesUnstable(res.Next, w.in.LastStableOffset) {
@@ -408,7 +408,7 @@ func (w *MarkerWait) apply(in *WaitInput, r *Response, res *WaitResult) {
 	// it would lose them. Beyond the LSO it is no obstacle yet, and the marker may still come before it.
 	givesUp := res.Err != nil && w.limit != nil && !lookedAhead
 
-	response := scannedBatches{Batches: r.Batches}
+	response := batchRun{Batches: r.Batches}
 	_, response = response.split(scanned.IndexOf(r.Headers, fetchOffset))
 	if len(response.Headers) == 0 {
 		if givesUp && w.Pending() {
@@ -431,9 +431,9 @@ func (w *MarkerWait) apply(in *WaitInput, r *Response, res *WaitResult) {
 
 	// A response to a skim or a look-ahead gives only outcomes. Returning its batches would skip the records between
 	// the waiting batches and the response, or return records beyond the LSO.
-	keeps := w.keepsResponse()
-	var tail scannedBatches
-	if keeps {
+	usesBatches := w.usesBatches()
+	var tail batchRun
+	if usesBatches {
 		tail = response
 		res.UsedList = true
 	}
@@ -445,11 +445,11 @@ func (w *MarkerWait) apply(in *WaitInput, r *Response, res *WaitResult) {
 	room := w.in.Room + w.ledger.bytes
 	w.trim(min(max(room, minLedgerBytes), maxLedgerBytes))
 	room -= w.ledger.bytes
-	res.LackedRoom = waits && keeps && tail.copyMemory() > room
+	res.LackedRoom = waits && usesBatches && tail.copyMemory() > room
 	if lookedAhead && !res.reread {
-		w.keepUnstable(&view, room)
+		w.copyUnstable(&view, room)
 	}
-	if waits && (!keeps || w.hold(r.Memory, &tail, room, tail.Start-response.Start)) {
+	if waits && (!usesBatches || w.copyTail(r.Memory, &tail, room, tail.Start-response.Start)) {
 		w.readOn()
 	} else {
 		// Any copies that remain cannot be decided as they are, so the next Fetch must begin at res.Next.
@@ -469,8 +469,8 @@ func (w *MarkerWait) apply(in *WaitInput, r *Response, res *WaitResult) {
 }
 
 // settle decides what it can without a response, for a wait that is pending.
-func (w *MarkerWait) settle(res *WaitResult) {
-	waits := w.decide(new(scannedBatches), nil, res)
+func (w *Wait) settle(res *Result) {
+	waits := w.decide(new(batchRun), nil, res)
 	w.finishDecision(res)
 	switch {
 	case !waits:
@@ -486,7 +486,7 @@ func (w *MarkerWait) settle(res *WaitResult) {
 }
 
 // finishDecision follows decide.
-func (w *MarkerWait) finishDecision(res *WaitResult) {
+func (w *Wait) finishDecision(res *Result) {
 	w.requireSecondRead(res)
 	if res.reread || res.Undecidable != nil {
 		res.Proof = Proof{From: res.Next, To: w.ledger.seen}
@@ -512,7 +512,7 @@ func (w *MarkerWait) finishDecision(res *WaitResult) {
 }
 
 // trim frees what is known of the offsets below the position.
-func (w *MarkerWait) trim(ledgerBytes int) {
+func (w *Wait) trim(ledgerBytes int) {
 	w.ledger.trim(w.in.Position, ledgerBytes, &w.head)
 	w.gaps.trim(w.in.Position)
 	if w.limit != nil {
@@ -521,7 +521,7 @@ func (w *MarkerWait) trim(ledgerBytes int) {
 }
 
 // use precedes any use of a response.
-func (w *MarkerWait) use(in *WaitInput) {
+func (w *Wait) use(in *Input) {
 	if w.in.Replica != in.Replica {
 		// The new replica may have records and markers in the offset gaps of the old one, so the outcomes across gaps are
 		// forgotten. If that happened at every response, batches before a gap would never be decided.
@@ -536,7 +536,7 @@ func (w *MarkerWait) use(in *WaitInput) {
 
 // listedResponse is a response with records, and its list.
 type listedResponse struct {
-	batches scannedBatches   // those that reach from
+	batches batchRun         // those that reach from
 	from    int64            // its fetch offset
 	stable  bool             // it is at read_committed, and so has a list
 	headers []abortset.Batch // of all its batches
@@ -544,7 +544,7 @@ type listedResponse struct {
 }
 
 // observe adds a response to the ledger and the limit.
-func (w *MarkerWait) observe(r *listedResponse) {
+func (w *Wait) observe(r *listedResponse) {
 	if r.from > w.ledger.seen {
 		// A seek has skipped offsets, which may have the markers of the open transactions. Those would be matched with
 		// later markers, and a seek back could find a healthy log undecidable.
@@ -561,18 +561,18 @@ func (w *MarkerWait) observe(r *listedResponse) {
 }
 
 // hasStableRecords reports whether a Fetch at read_committed should return records from an offset on.
-func (w *MarkerWait) hasStableRecords(offset int64) bool {
+func (w *Wait) hasStableRecords(offset int64) bool {
 	lso := w.in.LastStableOffset
 	return offset < lso && (offset < w.emptyTail.first || w.emptyTail.end < lso)
 }
 
 // mayLookAhead reports whether a look-ahead could find the marker of a limited wait.
-func (w *MarkerWait) mayLookAhead(t *txnWait) bool {
+func (w *Wait) mayLookAhead(t *txnWait) bool {
 	return !w.in.NoLookAhead && !w.in.HidesMarkers && (!t.unmarked || w.ledger.seen < w.in.HighWatermark)
 }
 
 // readOn chooses the state in which head waits.
-func (w *MarkerWait) readOn() {
+func (w *Wait) readOn() {
 	// After a miss, the batches that buffering would download again are known to have no marker.
 	w.state = skimming
 	if w.copying && len(w.waiting) > 0 && w.misses == 0 {
@@ -602,9 +602,9 @@ func (w *MarkerWait) readOn() {
 	}
 }
 
-// hold copies the undecided tail of a response if that is of use. decidedBytes is the size of the batches before
-// it. hold returns false if the tail is to be fetched again at once.
-func (w *MarkerWait) hold(memory *recycle.Buffer, tail *scannedBatches, room, decidedBytes int) (readsOn bool) {
+// copyTail copies the undecided tail of a response if that is of use. decidedBytes is the size of the batches before
+// it. copyTail returns false if the tail is to be fetched again at once.
+func (w *Wait) copyTail(memory *recycle.Buffer, tail *batchRun, room, decidedBytes int) (readsOn bool) {
 	seenBeyond := w.ledger.seen != tail.End() || w.ledger.bookmarkOf(&w.head) != nil
 	mustReread := w.gapFollows(&w.head) && (w.limit == nil || seenBeyond)
 	if mustReread {
@@ -633,14 +633,14 @@ func (w *MarkerWait) hold(memory *recycle.Buffer, tail *scannedBatches, room, de
 	return tail.Size() >= decidedBytes/2 || !w.hasStableRecords(tail.End()) || seenBeyond
 }
 
-func (w *MarkerWait) addWaiting(copied *scannedBatches) {
+func (w *Wait) addWaiting(copied *batchRun) {
 	copied.waitingSince = w.in.Now
 	w.waiting = append(w.waiting, *copied)
 	w.copyBytes += copied.memory
 }
 
 // finishError adapts the error of an unusable batch, which begins at an offset.
-func (w *MarkerWait) finishError(at int64, res *WaitResult) {
+func (w *Wait) finishError(at int64, res *Result) {
 	if w.FetchOffset(res.Next) != at {
 		// The next Fetch does not begin at the unusable batch, so records before it may be unreturned. An application
 		// that seeks past the error would lose them. A later response has the error again.

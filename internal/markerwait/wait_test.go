@@ -115,12 +115,12 @@ func (e modelEntry) batch() batchtest.Batch {
 	return b.Epoch(e.txn.epoch + min(e.txn.epoch, 1))
 }
 
-// waitReader is the loop of a consumer around a MarkerWait.
+// waitReader is the loop of a consumer around a Wait.
 type waitReader struct {
-	wait         markerwait.MarkerWait
+	wait         markerwait.Wait
 	audit        pass.Audit
 	scanner      pass.Scanner
-	in           markerwait.WaitInput
+	in           markerwait.Input
 	next         int64
 	fetched      int // bytes
 	usedUnstable int // responses
@@ -195,10 +195,10 @@ func TestMarkerWaitIsExactOnHealthyLogs(t *testing.T) {
 		r := rand.New(rand.NewPCG(seed, 0))
 		original := drawModelLog(r, 10+r.IntN(60), 1+r.Int64N(4), r.IntN(2) == 0)
 		replicas, end, cleans := []modelLog{original, original}, int64(len(original)), r.IntN(3) > 0
-		w := waitReader{next: r.Int64N(end), in: markerwait.WaitInput{HighWatermark: end}, rebuilt: r.IntN(4) == 0}
+		w := waitReader{next: r.Int64N(end), in: markerwait.Input{HighWatermark: end}, rebuilt: r.IntN(4) == 0}
 		limited := r.IntN(3) > 0
 		if limited {
-			w.wait = *markerwait.NewLimitedWait(r.IntN(1000))
+			w.wait = *markerwait.NewLimited(r.IntN(1000))
 		}
 		w.in.Patience = time.Duration(r.IntN(3))
 		rightBelow := int64(0)
@@ -272,7 +272,7 @@ func TestMarkerWaitBoundsItsOutcomes(t *testing.T) {
 	}
 	l = append(l, modelEntry{offset: long.marker, txn: long})
 	end := long.marker + 1
-	w, kept := waitReader{in: markerwait.WaitInput{LastStableOffset: end, HighWatermark: end}}, 0
+	w, kept := waitReader{in: markerwait.Input{LastStableOffset: end, HighWatermark: end}}, 0
 	for w.next < end {
 		kept += len(w.step(l, 500, false).Kept)
 		require.LessOrEqual(t, w.wait.Bytes(), 33<<10)
@@ -286,7 +286,7 @@ func TestMarkerWaitReadsManyOverlappingTransactionsAFewTimes(t *testing.T) {
 	l := drawModelLog(rand.New(rand.NewPCG(1, 1)), 20_000, 600, true)
 	end := int64(len(l))
 	all, _ := l.fetch(0, end, len(l))
-	for w := (waitReader{in: markerwait.WaitInput{LastStableOffset: end, HighWatermark: end}}); w.next < end; w.step(l, 200, false) {
+	for w := (waitReader{in: markerwait.Input{LastStableOffset: end, HighWatermark: end}}); w.next < end; w.step(l, 200, false) {
 		require.Less(t, w.fetched, 3*len(all))
 	}
 }
@@ -323,7 +323,7 @@ func TestMarkerWaitSkimsOnceForOverlappingLongTransactions(t *testing.T) {
 	l := staggered(16, 1, 250)
 	end := int64(len(l))
 	all, _ := l.fetch(0, end, len(l))
-	w, kept := waitReader{in: markerwait.WaitInput{LastStableOffset: end, HighWatermark: end}}, 0
+	w, kept := waitReader{in: markerwait.Input{LastStableOffset: end, HighWatermark: end}}, 0
 	for w.next < end {
 		kept += len(w.step(l, 100, false).Kept)
 		require.LessOrEqual(t, w.wait.Bytes(), 40<<10)
@@ -346,7 +346,7 @@ func TestBookmarkHidesNoLostMarker(t *testing.T) {
 	}
 	faulty := slices.Concat(intact[:5], intact[6:])
 	for replica, then := range []modelLog{faulty, intact} {
-		w := waitReader{in: markerwait.WaitInput{LastStableOffset: 9, HighWatermark: 9}}
+		w := waitReader{in: markerwait.Input{LastStableOffset: 9, HighWatermark: 9}}
 		for w.next < short.first {
 			w.step(faulty, 1, false)
 		}

@@ -53,8 +53,8 @@ type Options struct {
 	Undecided Undecided // that of the previous Result
 
 	// Wait, unless it is nil, decides in place of the list and Hold. The response was fetched at its FetchOffset.
-	Wait  *markerwait.MarkerWait
-	Input markerwait.WaitInput
+	Wait  *markerwait.Wait
+	Input markerwait.Input
 	// Memory is that of the response, if it is reusable. Wait then reuses that of its copies too, and Result.Kept is
 	// valid only while Memory has a reference.
 	Memory *recycle.Buffer
@@ -147,7 +147,7 @@ type Result struct {
 	Next      int64
 	NextEpoch int32 // partition leader epoch of that batch; -1 if unknown or none
 	Undecided Undecided
-	Wait      markerwait.WaitResult // with Options.Wait
+	Wait      markerwait.Result // with Options.Wait
 	Counts    Counts
 	Markers   Markers
 
@@ -200,7 +200,7 @@ type scratch struct {
 	// continuesSearch is set if the first header stands for the undecided batches of earlier responses.
 	continuesSearch bool
 
-	// For MarkerWait:
+	// For markerwait.Wait:
 	set          abortset.Set
 	listVerdicts []abortset.Verdict
 

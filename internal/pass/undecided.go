@@ -18,7 +18,7 @@ import (
 // The scan therefore holds them back as undecided. The next response is fetched after them. This is a search. It
 // ends at the marker, at the entry, or where the doubt ends, and the batches are then fetched again.
 //
-// It is for readers that keep no batches and need few verdicts. The consumer has a MarkerWait instead.
+// It is for readers that keep no batches and need few verdicts. The consumer has a markerwait.Wait instead.
 
 // Hold makes a scan hold back such a transaction. The zero value holds nothing back.
 type Hold struct {

@@ -11,7 +11,7 @@ import (
 // Settle decides the batches of a pending o.Wait that need no further response. Of o.Input, it uses only the conditions.
 func (s *Scanner) Settle(o Options) Result {
 	res := Result{Next: o.Offset, NextEpoch: -1}
-	res.Wait = o.Wait.Settle(o.Offset, &o.Input.WaitConditions, o.Stated)
+	res.Wait = o.Wait.Settle(o.Offset, &o.Input.Conditions, o.Stated)
 	res.takeDecided(&o)
 	s.anomalyOffsets = res.anomalyOffsets
 	return res

@@ -86,7 +86,7 @@ func (p *State) blocksWaitLocked(err error) bool {
 	case errors.Is(err, kerr.CorruptMessage):
 		return p.stuckLocked()
 	default: // it may pass, and the marker may be in the next response
-		return p.stuckLocked() && time.Since(p.failures.fetch.Load().Since) > markerwait.MaxWaitTime
+		return p.stuckLocked() && time.Since(p.failures.fetch.Load().Since) > markerwait.MaxTime
 	}
 }
 

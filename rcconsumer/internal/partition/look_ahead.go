@@ -20,7 +20,7 @@ import (
 // commits every 100 ms.
 const lookAheadPatience = 200 * time.Millisecond
 
-// patienceLocked returns markerwait.WaitConditions.Patience. If the LSO seldom moves, waiting for it would only add a delay.
+// patienceLocked returns markerwait.Conditions.Patience. If the LSO seldom moves, waiting for it would only add a delay.
 func (p *State) patienceLocked() time.Duration {
 	if p.wait.lsoMovesOften {
 		return lookAheadPatience
@@ -71,7 +71,7 @@ func (p *State) failLookAheadLocked(cause error) {
 	f.retryAt = now.Add(fetchsched.StuckBackoff(f.count))
 	if errors.Is(cause, os.ErrDeadlineExceeded) {
 		// The time of a request that hangs does not count, so the wait must reach its limit before the next.
-		f.retryAt = now.Add(2 * markerwait.MaxWaitTime)
+		f.retryAt = now.Add(2 * markerwait.MaxTime)
 	}
 	if p.retry.logLimiter.Allow(err, now) {
 		p.events.Err = err

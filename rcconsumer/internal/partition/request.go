@@ -19,7 +19,7 @@ type Target struct {
 	// OmitRack keeps the leader from redirecting to a follower.
 	OmitRack bool
 	Earned   int64 // see fetchsched.Partition
-	// UsefulBytes lowers the limit of the partition, unless it is 0; see markerwait.MarkerWait.
+	// UsefulBytes lowers the limit of the partition, unless it is 0; see markerwait.Wait.
 	UsefulBytes int64
 	// TurnBytes may raise it; see waitroom.Grant.
 	TurnBytes int64

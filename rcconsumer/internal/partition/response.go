@@ -72,7 +72,7 @@ type FetchResult struct {
 	Stalled    bool // it has none, because they wait for a marker
 	BadBatch   bool // the scan ended at an unusable batch
 	Outdated   bool // the response has left the end offsets outdated, so they must be listed
-	jumped     bool // see markerwait.WaitResult
+	jumped     bool // see markerwait.Result
 	// Sample is empty unless the response has many records, and the broker has more.
 	Sample readahead.Extent
 }

@@ -274,7 +274,7 @@ func TestTickSupersedesALookAheadInFlight(t *testing.T) {
 	inFlight := f.request()
 	require.True(t, inFlight.looksAhead)
 
-	require.True(t, f.eventsOf(func() { f.p.Tick(2 * markerwait.MaxWaitTime) }).FetchNow)
+	require.True(t, f.eventsOf(func() { f.p.Tick(2 * markerwait.MaxTime) }).FetchNow)
 	f.take(3)
 	beyondLSO := records(20, data(14, 14))
 	beyondLSO.Target = &inFlight

@@ -8,7 +8,7 @@ import (
 	"example.com/readcommitted/rcconsumer/internal/fetchsched"
 )
 
-// A limited wait for a marker ends after markerwait.MaxWaitTime of its own. Beside 47 other backlogs, a marker that is 4 MB
+// A limited wait for a marker ends after markerwait.MaxTime of its own. Beside 47 other backlogs, a marker that is 4 MB
 // away takes as long as 190 MB. So the time of a download counts only by the partition's share of it.
 //
 // A throttled broker sends no response for longer than the limit, so the owner's timer measures the time, and releases
@@ -142,7 +142,7 @@ func (p *State) settleLocked() {
 	scanner := pass.GetScanner()
 	defer pass.PutScanner(scanner)
 	o, before := p.passOptionsLocked(), p.cursor.Request()
-	o.Input.WaitConditions = p.waitConditionsLocked()
+	o.Input.Conditions = p.waitConditionsLocked()
 	res := scanner.Settle(o)
 	p.reportScanLocked(&res, scanner, p.sourceLocked())
 	if res.Next == p.cursor.Decided() && res.Wait.Undecidable == nil {

@@ -139,7 +139,7 @@ func (p *State) Claim(now time.Time) (c WaitClaim, stays bool) {
 // the program pauses partitions. Their records then keep the room, or are evicted.
 func (p *State) turnSavesDownloadLocked() bool {
 	budget := p.env.Budget
-	pauses := p.env.Limits.Share() > 0 || (p.passedAtPause > 0 && p.passedBytesLocked()-p.passedAtPause < markerwait.MaxWaitBytes)
+	pauses := p.env.Limits.Share() > 0 || (p.passedAtPause > 0 && p.passedBytesLocked()-p.passedAtPause < markerwait.MaxBytes)
 	room := budget.WaitCapacity() - fetchbuf.OwnUndecidedBytes - p.stepLocked()
 	return !pauses && !p.wait.turn.account.Exceeds(room, budget.TypicalNeed())
 }

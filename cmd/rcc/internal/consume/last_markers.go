@@ -40,7 +40,7 @@ func (f *lastFinder) markerLimit() markerLimit {
 		const defaultResponseBytes = 1 << 20
 		return markerLimit{bytes: int64(cmp.Or(f.leaders.MaxPartitionBytes, defaultResponseBytes)), oneResponse: true}
 	default:
-		return markerLimit{bytes: max(markerwait.MaxWaitBytes, int64(f.app.Config.ReplicaFetchBytes)), time: markerwait.MaxWaitTime}
+		return markerLimit{bytes: max(markerwait.MaxBytes, int64(f.app.Config.ReplicaFetchBytes)), time: markerwait.MaxTime}
 	}
 }
 

@@ -205,8 +205,8 @@ func TestLookAheadOfLastIsLimited(t *testing.T) {
 		looksAhead bool
 		maxBytes   int
 	}{
-		"bytes":          {markerLog{log: slices.Concat(stable, long)}, limitedWait, true, markerwait.MaxWaitBytes + 5*mib},
-		"a listed one":   {markerLog{log: slices.Concat(one(listed), long)}, limitedWait, true, markerwait.MaxWaitBytes + 5*mib},
+		"bytes":          {markerLog{log: slices.Concat(stable, long)}, limitedWait, true, markerwait.MaxBytes + 5*mib},
+		"a listed one":   {markerLog{log: slices.Concat(one(listed), long)}, limitedWait, true, markerwait.MaxBytes + 5*mib},
 		"time":           {markerLog{log: slices.Concat(stable, long), lookAheadErr: kerr.NotLeaderForPartition}, limitedWait, true, mib},
 		"producer ID -1": {markerLog{log: slices.Concat(one(-1), long)}, requireMarkers, false, mib},
 		"hidden markers": {markerLog{log: slices.Concat(stable, long), hidesMarkers: true}, limitedWait, false, mib},
@@ -220,7 +220,7 @@ func TestLookAheadOfLastIsLimited(t *testing.T) {
 				l.serve(t, c)
 				began := time.Now()
 				l.findLast(t, c, test.mode, 5)
-				require.Less(t, time.Since(began), markerwait.MaxWaitTime+time.Second)
+				require.Less(t, time.Since(began), markerwait.MaxTime+time.Second)
 				require.Equal(t, test.looksAhead, l.lookAheads > 0)
 				require.Less(t, l.fetchedBytes, test.maxBytes)
 			})
