@@ -39,6 +39,9 @@ func TestDistantMarkerWaitsForNoOtherBacklog(t *testing.T) {
 	// Under PrefetchBytes, the last marker can wait until polls have taken the copies that earlier ones have
 	// released. Those fit the 48 MiB that the process has for them, which takes 25 s, and a few more beside the backlogs.
 	const afterCopies = 31 * time.Second
+	// Two of four partitions wait for a turn until the program has proved slow, and then skim. Without room for a copy,
+	// one is fetched again after the third poll, and returned by the fourth. Each of those polls takes 3 s to handle.
+	const afterSkims = 8 * time.Second
 	distant, backlog := plainLog(42, true), plainLog(15, false)
 	for name, test := range map[string]struct {
 		waiting   int
@@ -49,7 +52,7 @@ func TestDistantMarkerWaitsForNoOtherBacklog(t *testing.T) {
 	}{
 		"one partition":          {waiting: 1, first: 2 * time.Second},
 		"small polls":            {waiting: 1, pollLimit: 5, first: time.Second},
-		"several partitions":     {waiting: 4, first: 5 * time.Second}, // two wait for a turn until the program proves slow
+		"several partitions":     {waiting: 4, first: afterSkims},
 		"beyond the LSO":         {waiting: 1, lso: 500, first: 2 * time.Second},
 		"PrefetchBytes":          {waiting: 1, pollLimit: 5, opts: kafkaGo, first: 2 * time.Second},
 		"PrefetchBytes, several": {waiting: 4, pollLimit: 5, opts: kafkaGo, first: afterCopies},
@@ -70,12 +73,12 @@ func TestDistantMarkerWaitsForNoOtherBacklog(t *testing.T) {
 				live := r.addLive()
 				c := r.consumer(append([]kgo.Opt{requireMarkers}, test.opts...)...)
 				for env.Elapsed() < test.first+3*time.Second {
-					for p := range int32(test.waiting) {
-						require.True(t, r.stored[p] > 0 || env.Elapsed() < test.first, "partition %d starves", p)
-					}
 					records := r.poll(c, time.Second, test.pollLimit)
 					live.check()
 					env.Sleep(time.Duration(len(records)) * 10 * time.Millisecond)
+					for p := range int32(test.waiting) {
+						require.True(t, r.stored[p] > 0 || env.Elapsed() < test.first, "partition %d starves", p)
+					}
 				}
 				limit := time.Second
 				if test.pollLimit == 0 { // the record must be in the next poll, but each has 1 MiB of every backlog
@@ -199,7 +202,7 @@ func TestSlowProgramWithPrefetchBytesDownloadsLargeTransactionsOnceBesideABacklo
 
 func TestDistantMarkersTakeNoFetchSlotFromLivePartitions(t *testing.T) {
 	kafkatest.SkipIfShort(t, "moves 200 MB")
-	distant, backlog := plainLog(20, true), plainLog(15, false)
+	distant, backlog := plainLog(42, true), plainLog(15, false)
 	rctest.WithEnv(t, 1, 8, func(t *testing.T, env *rctest.Env) {
 		r := newReplicaRead(t, env, testnet.Shape{RoundTrip: time.Millisecond})
 		r.add(4, distant, 0)
