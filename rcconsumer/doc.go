@@ -47,9 +47,9 @@
 // __transaction_state. Without a proof, the partition is held; see [Position.Hold].
 //
 // In any case, a batch belongs to its producer's next marker in the log. That can be
-// the wrong marker if the replica has lost one, if the batch arrived after its own, or
-// if the topic is recreated on brokers before Kafka 3.1. docs/markers.md has
-// the result of each common fault.
+// the wrong marker if its own is lost, or was never written for a producer that keeps its
+// epoch, if the batch arrived after its own, or if the topic is recreated on brokers before
+// Kafka 3.1. docs/markers.md has the result of each common fault.
 //
 // The position advances past a record only if a complete, valid batch ends at or
 // after it, or through a seek or an offset reset. A reset is reported.
@@ -85,12 +85,11 @@
 //
 // # Rare faults of a broker
 //
-//   - A corrupt batch precedes the marker of an omitted transaction: its records leak.
-//     With [RequireMarkers], they wait for a repair, with a [BatchError].
+//   - A corrupt batch precedes the marker of an omitted transaction: its records leak, except with [RequireMarkers].
 //   - A list stays wrong, and compaction has removed offsets between the records and their
 //     marker: the list decides, with a warning. With RequireMarkers, the partition is held.
 //   - The LSO passes an open transaction: after the wait, its records are returned, although
-//     they may abort. With RequireMarkers, they wait, and Health reports [CauseNoMarker].
+//     they may abort. With RequireMarkers, they wait.
 //   - A marker is lost, and no later marker of its producer is left: the partition is
 //     blocked, as by an open transaction.
 //   - A batch arrives after its abort marker, as brokers before Kafka 3.6 allow: if the

@@ -132,7 +132,7 @@ const (
 	CauseLeader Cause = "leader_unknown"
 	// CauseGroup means that joining the group fails, or that the coordinator is
 	// unavailable or does not respond to heartbeats. With fewer brokers than
-	// offsets.topic.replication.factor, no group ever starts.
+	// offsets.topic.replication.factor, by default 3, no group ever starts.
 	CauseGroup Cause = "group_failing"
 	// CauseGroupOffsets means that the committed offsets cannot be fetched, perhaps
 	// because a transaction has some pending.

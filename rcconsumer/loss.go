@@ -34,7 +34,7 @@ const (
 	// leader election or a restore.
 	LossTruncated = LossCause(partition.LossTruncated)
 	// LossTopicRecreated means that a topic has another ID, so any unread records of the old one are gone.
-	// It is no event if a pattern's topic was fully read and deleted, and the new one is read from its start.
+	// It is no event if a pattern's topic was known to be fully read when it was deleted, and the new one is read from its start.
 	LossTopicRecreated = LossCause(partition.LossTopicRecreated)
 	// LossClusterChanged means that a Metadata response has another cluster ID than the previous one. The
 	// consumer goes on, because a failover relies on that.

@@ -20,8 +20,8 @@
 //
 //   - [FetchIsolationLevel] defaults to read_committed, and [FetchMaxWait]
 //     defaults to 500 ms.
-//   - A transaction's records wait for its marker, within limits. A partition stops at
-//     a marker that was never written. See docs/markers.md#limits.
+//   - A transaction's records wait for its marker, within limits. A marker that was
+//     never written can hold a partition. See docs/markers.md.
 //   - Committed offsets advance past transaction markers and aborted
 //     records, so a group's lag reaches zero. See
 //     [rcconsumer.CommitThroughMarkers].

@@ -43,7 +43,7 @@ Special cases:
     verdict exits with 4, and any other with 0.
   - A corrupt batch gives 3. lag exits with 4, because its 3 means high lag.
   - consume exits with 3 if it has printed aborted records or skipped committed
-    ones, and with 4 if a read with --until is held at a missing marker.
+    ones, and with 4 if a read with --until ends at a held partition.
   - A path that is not a Kafka log gives 4.
   - Until the cluster removes an unresponsive broker from its metadata, the
     lookup of a coordinator can fail, even if the coordinator is another broker.
@@ -80,7 +80,7 @@ keys decide what a backslash means. Each example is the password ab\tcd:
     java.util.Properties, and JAAS strings are unescaped once more. Write
     password="ab\\\\tcd", and C:/certs/ca.pem for C:\certs\ca.pem.
   - Any other file has Java's escapes and line continuation, and any other
-    backslash is literal. Write sasl.password=ab\\tcd.
+    backslash is literal. Write sasl.password = ab\\tcd, with the spaces.
 
 Inline PEM may use \n for line breaks. An address may have a scheme such as
 SASL_SSL://, which sets security.protocol if that is unset. Kafka's environment,

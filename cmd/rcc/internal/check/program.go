@@ -30,8 +30,8 @@ format. Send a debug log to the other stream.
 The program gets its settings as placeholders in its arguments, and in its
 environment:
   {bootstrap}  RCC_BOOTSTRAP  the broker's address, without TLS or SASL
-  {topic}      RCC_TOPIC
-  {group}      RCC_GROUP
+  {topic}      RCC_TOPIC      always rcc-check
+  {group}      RCC_GROUP      always rcc-check; committed at the start offset
   {reset}      RCC_RESET      earliest or latest, for auto.offset.reset
   {offset}     RCC_OFFSET     the start offset, for a program without a group
 
@@ -71,8 +71,7 @@ the program. If rcc itself gets SIGKILL, the program's children keep running,
 and except on Linux so does the program.
 
 A response has at most 1 MiB, and an empty one returns within 100 ms, whatever
-the client requests. The topic and the group are always rcc-check, and the
-group's committed offset is the case's start offset.
+the client requests.
 
 In the JSON report, "cluster" is empty, and "program" has command, kafka_version
 (of the recording), read_uncommitted and hint. For cases with findings it also

@@ -51,19 +51,16 @@ but FAIL if safety or progress suffers too. "only U1" on a line means that this
 invariant alone gave the outcome. Most scenarios have two minutes, with their
 retry. A missing ACL exempts no required scenario.
 
-The share profile needs AlterConfigs on groups, and exits with 4 on a cluster
-without share groups. A full run of the replicas profile also needs two log
-directories and tiered storage.
-
 Test topics override the cluster's retention, compaction and compression
 defaults. --topic-config takes precedence, and rejected settings are omitted. If
 a request to create a resource is still in flight 2 s after an interrupt, rcc
 names the resource, because the broker may yet create it.
 
-For the share profile, a single broker needs
+The share profile needs AlterConfigs on groups, and exits with 4 on a cluster
+without share groups. A single broker needs
 share.coordinator.state.topic.replication.factor=1 and
 share.coordinator.state.topic.min.isr=1, which --local sets. --local also
-enables tiered storage for S-08 and N-08, and a second log directory for N-03.
+enables tiered storage, which S-08 and N-08 need, and N-03's second log directory.
 G-07 needs two replicas and --allow-admin.
 
 The report goes to stdout, as JSON with -J. --report also saves it to a file.

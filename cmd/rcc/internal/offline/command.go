@@ -61,6 +61,7 @@ disk space until rcc closes it.
 Records that DeleteRecords has removed stay on disk until their segment is
 deleted, and rcc omits them by the broker's checkpoint files. If those are
 ambiguous, it warns, and usually exits with 4. Then pass --log-start-offset.
+"go doc ./segment Log.StartBounds" explains the cases.
 
 In a broker's log directory, -delete directories are skipped; read and txns also
 skip -future and -stray. A renamed directory's name is the topic, and its
