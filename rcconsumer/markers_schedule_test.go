@@ -231,7 +231,7 @@ func TestRequestsForSeenBatchesAllowTheirMinimum(t *testing.T) {
 	})
 }
 
-// After the look-ahead, the partition waits at the LSO, where an offset gap makes few bytes useful.
+// After the look-ahead, the partition waits at the LSO, with a copy of the batches beyond it.
 func TestLongPollAtSeenBatchesKeepsAndAllowsItsMinimum(t *testing.T) {
 	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 		stub := env.Stub(0, recordOf(0, 7), recordOf(1, 8), batchtest.Commit(3, 7))
@@ -251,10 +251,11 @@ func TestLongTransactionsOverManySmallOnesAreDownloadedTwice(t *testing.T) {
 	for name, test := range map[string]struct {
 		valueBytes, partitions int
 		buffer                 int64
+		downloads              float64 // a response that ends beyond the room has its end downloaded a third time
 	}{
-		"the default buffer": {2000, 1, 128 << 20},
-		"a small buffer":     {100, 1, 4 << 20},
-		"several partitions": {100, 4, 4 << 20},
+		"the default buffer": {2000, 1, 128 << 20, 2.2},
+		"a small buffer":     {100, 1, 4 << 20, 2.7},
+		"several partitions": {100, 4, 4 << 20, 2.7},
 	} {
 		t.Run(name, func(t *testing.T) {
 			log := new(batchtest.Replica)
@@ -279,7 +280,7 @@ func TestLongTransactionsOverManySmallOnesAreDownloadedTwice(t *testing.T) {
 						r.stored[p] = 0
 					}
 					r.finish(r.consumer(opt, rcconsumer.BufferBytes(test.buffer)))
-					require.Less(t, r.downloads()-before, 2.2, "option %d", i)
+					require.Less(t, r.downloads()-before, test.downloads, "option %d", i)
 				}
 			})
 		})

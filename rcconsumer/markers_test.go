@@ -335,7 +335,7 @@ func TestTransactionsBeyondTheBufferAreDownloadedTwice(t *testing.T) {
 		"with room":             {large, 2, "poll", nil, 1.1},
 		"many partitions":       {large, 24, "poll", nil, 2.2},
 		"kafka-go's limits":     {large, 6, "poll", kafkaGo, 2.2},
-		"a few responses long":  {medium, 12, "poll", []kgo.Opt{rcconsumer.BufferBytes(4 << 20)}, 2.2},
+		"a few responses long":  {medium, 12, "poll", []kgo.Opt{rcconsumer.BufferBytes(4 << 20)}, 2.7},
 		"a tenth of one":        {large, 6, "poll", small, 2.2},
 		"pauses":                {large, 6, "pause", small, 2.2},
 		"seek before each poll": {large, 6, "seek before each poll", small, 2.2},

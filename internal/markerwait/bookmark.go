@@ -99,31 +99,6 @@ func (l *txnLedger) gapFollows(h *abortset.Batch) bool {
 	return h.BaseOffset < l.gapEnd || (b != nil && h.BaseOffset < b.gapEnd)
 }
 
-// firstOpenAhead returns the lowest offset of a transaction that a read beyond offset has left open, and whether
-// an offset gap follows it. Only those count that may wait.
-func (l *txnLedger) firstOpenAhead(offset int64, mayWait func(openTxn) bool) (first int64, beforeGap, found bool) {
-	if offset < l.seen {
-		for t := range l.open {
-			if (!found || t.first < first) && mayWait(t) {
-				first = t.first
-				beforeGap = first < l.gapEnd
-				found = true
-			}
-		}
-	}
-
-	for _, b := range l.bookmarks {
-		for _, t := range b.open {
-			if offset < b.seen && (!found || t.first <= first) && mayWait(t) {
-				first = t.first
-				beforeGap = first < b.gapEnd
-				found = true
-			}
-		}
-	}
-	return first, beforeGap, found
-}
-
 // bookmarkBytes returns the memory of the bookmarks. Each is a fraction of a ledger that trim has bounded.
 func (l *txnLedger) bookmarkBytes() (n int) {
 	for _, b := range l.bookmarks {

@@ -209,7 +209,7 @@ func (l *txnLedger) changeReplica() {
 	for _, p := range l.producers {
 		p.first = max(p.first, l.gapEnd)
 		// If all its batches precede the gap, nothing is left of the transaction. No marker might ever end it, so it
-		// would keep its memory, and make UsefulBytes limit requests for no reason.
+		// would keep its memory.
 		p.hasOpen = p.hasOpen && p.first <= p.last
 		for i := range p.ended {
 			p.ended[i].first = max(p.ended[i].first, p.ended[i].unbrokenFrom)

@@ -69,37 +69,9 @@ func (w *Wait) ConfirmationBytes() int {
 	return w.gaps.copied.firstBytes
 }
 
-// UsefulBytes limits a request for batches that were seen before, or returns 0. Those of an open transaction need
-// room, or they would be downloaded a third time. size estimates the bytes of a number of offsets.
-func (w *Wait) UsefulBytes(decided int64, size func(offsets int64) int64, room func() int64) int64 {
-	if !w.usesBatches() {
-		// A skim keeps no batches, so a limit would only add requests.
-		return 0
-	}
-
-	offset := w.FetchOffset(decided)
-	if w.HasUnstable() && offset < w.unstable.from {
-		return 1 + size(w.unstable.from-offset)
-	}
-	switch open, beforeGap, found := w.ledger.firstOpenAhead(offset, w.mayWait); {
-	case !found:
-		return 0
-	case beforeGap && !w.in.HidesMarkers:
-		// Batches before an offset gap are read again after their marker in any case, so room does not help.
-		return 1 + size(max(0, open-offset))
-	default:
-		return 1 + size(max(0, open-offset)) + room()
-	}
-}
-
-// mayWait reports whether the batches of an open transaction may still have to wait.
-func (w *Wait) mayWait(open openTxn) bool {
-	if w.limit == nil {
-		return true
-	}
-	h := abortset.Batch{ProducerID: open.producer, BaseOffset: open.last, LastOffset: open.last}
-	t := w.limit.find(&h)
-	return t == nil || !w.limitReached(&h, t)
+// Delays reports whether an earlier response has had records that are still undecided. It is false for nil.
+func (w *Wait) Delays(decided int64) bool {
+	return w != nil && (w.Pending() || decided < w.ledger.seen || w.ConfirmationBytes() > 0)
 }
 
 // Bytes returns the memory of the waiting batches and the outcomes.

@@ -310,8 +310,7 @@ func (w *Wait) copyTail(memory *recycle.Buffer, tail *batchRun, room, decidedByt
 	}
 
 	if seenBeyond && !mustReread {
-		// The request was sized for the room, which can have shrunk since. Any batch that is not kept now is
-		// downloaded a third time.
+		// Any batch that is not kept now is downloaded a third time.
 		if fitting, _ := tail.split(tail.countFitting(room)); len(fitting.Headers) > 0 {
 			w.addWaiting(new(fitting.clone(memory)))
 		}

@@ -41,11 +41,6 @@ func (w *waitReader) empty() (misses int) {
 
 func (w *waitReader) fetchOffset() int { return int(w.wait.FetchOffset(w.next)) }
 
-// usefulBytes assumes 10 bytes for each offset, and room for 1,000.
-func (w *waitReader) usefulBytes() int {
-	return int(w.wait.UsefulBytes(w.next, func(offsets int64) int64 { return 10 * offsets }, func() int64 { return 1000 }))
-}
-
 // withBadCRC corrupts the last batch.
 func withBadCRC(response ...batchtest.Entry) []byte {
 	records := batchtest.Log(response).Bytes()
@@ -132,23 +127,17 @@ func TestTransactionBeforeAGapIsNotOpenOnAnotherReplica(t *testing.T) {
 	w.wait.Drop()
 	require.Empty(t, w.receive(txnAt(0, 7), batchtest.Abort(1, 7)).Kept)
 	require.Equal(t, 2, w.fetchOffset())
-	require.Zero(t, w.usefulBytes(), "no open transaction limits the request")
 }
 
-func TestRequestForSeenBatchesEndsAtAnOpenTransaction(t *testing.T) {
-	for name, test := range map[string]struct {
-		marker int64
-		want   int
-	}{
-		"with as much of it as has room":    {marker: 3, want: 1 + 20 + 1000},
-		"with none of it, if a gap follows": {marker: 4, want: 1 + 20},
-	} {
-		w := newWaitReader(0)
-		w.receive(txnAt(0, 7))
-		w.receive(plainAt(1), txnAt(2, 8), batchtest.Commit(test.marker, 7))
-		require.Zero(t, w.fetchOffset(), name)
-		require.Equal(t, test.want, w.usefulBytes(), name)
-	}
+func TestWaitDelaysTheBatchesThatItFetchesAgain(t *testing.T) {
+	w := newWaitReader(0)
+	require.False(t, w.wait.Delays(w.next))
+	w.receive(txnAt(0, 7))
+	w.receive(batchtest.Commit(1, 7))
+	require.False(t, w.wait.Pending())
+	require.True(t, w.wait.Delays(w.next))
+	w.receive(txnAt(0, 7), batchtest.Commit(1, 7))
+	require.False(t, w.wait.Delays(w.next))
 }
 
 func TestBatchWhoseMarkerIsGoneIsUndecidable(t *testing.T) {
@@ -267,7 +256,6 @@ func TestBookmarkAppliesOnlyToTheTransactionThatWasOpen(t *testing.T) {
 		w.wait.ForgetEnded(func(int64) bool { return true })
 		w.receive(log[1])
 		require.Equal(t, 2, w.fetchOffset(), "the marker precedes the bookmark")
-		require.Zero(t, w.usefulBytes(), "a skim has no limit")
 		w.receive(log[2])
 		return w
 	}

@@ -96,12 +96,12 @@ func (pl *Plan) Request(o Options, session *fetchsession.Session, limits *fetchs
 // partitionBytes returns the size limit of a target.
 func partitionBytes(target *partition.Target, limits *fetchsched.Request) int64 {
 	limit := limits.Raise(limits.LimitOf(target.Earned), target.TurnBytes)
-	if target.UsefulBytes == 0 {
+	if target.MaxBytes == 0 {
 		return limit
 	}
 	// A broker counts only the bytes within this limit towards the minimum, and the other partitions may be idle.
 	_, minBytes := limits.Wait()
-	return min(limit, max(target.UsefulBytes, minBytes))
+	return min(limit, max(target.MaxBytes, minBytes))
 }
 
 // Send uses a kgo client's single fetch connection to the broker. A broker serves a

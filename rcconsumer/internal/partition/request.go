@@ -19,8 +19,8 @@ type Target struct {
 	// OmitRack keeps the leader from redirecting to a follower.
 	OmitRack bool
 	Earned   int64 // see fetchsched.Partition
-	// UsefulBytes lowers the limit of the partition, unless it is 0; see markerwait.Wait.
-	UsefulBytes int64
+	// MaxBytes lowers the limit of the partition, unless it is 0. The wait has a copy of the records already.
+	MaxBytes int64
 	// TurnBytes may raise it; see waitroom.Grant.
 	TurnBytes int64
 	// Confirms is set if the request only confirms the gap at the start of the previous response.
@@ -81,8 +81,7 @@ func (p *State) offerLocked(broker int32, now time.Time, plan *fetchsched.Plan) 
 	}
 
 	snap := p.scheduleInputLocked()
-	usefulBytes := p.usefulBytesLocked()
-	snap.Overdue = snap.Backlog && (p.cursor.Wait().Pending() || usefulBytes > 0)
+	snap.Overdue = snap.Backlog && p.cursor.Wait().Delays(p.cursor.Decided())
 	if !plan.Add(&snap) {
 		return Target{}, Skipped
 	}
@@ -92,7 +91,7 @@ func (p *State) offerLocked(broker int32, now time.Time, plan *fetchsched.Plan) 
 	return Target{
 		Partition: p, gen: p.cursor.Gen(), Offset: p.cursor.Offset(), Epoch: p.leaderEpoch, TopicID: p.topicID.ID(),
 		Lag: max(0, p.pos.HighWatermark-p.cursor.Offset()), Earned: snap.Earned, looksAhead: snap.LookAhead, backlog: snap.Backlog, live: snap.Live,
-		UsefulBytes: usefulBytes, fromFollower: p.leader != broker, OmitRack: p.leader == broker && (p.readReplica.Suspended(now) || snap.LookAhead || plan.Peek()),
+		MaxBytes: p.maxBytesLocked(), fromFollower: p.leader != broker, OmitRack: p.leader == broker && (p.readReplica.Suspended(now) || snap.LookAhead || plan.Peek()),
 		Confirms: p.cursor.Wait().ConfirmationBytes() > 0, mayBeIdle: p.mayBeIdleLocked(), TurnBytes: p.turnBytesLocked(), tails: snap.Live && !snap.EndUnknown,
 	}, Selected
 }
