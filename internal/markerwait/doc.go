@@ -52,6 +52,6 @@
 // # Files
 //
 // response.go applies a response, and verdicts.go decides its batches. ledger.go and bookmark.go remember how
-// transactions end, and limit.go measures their waits. gaps.go confirms gaps, and unstable.go has the copies from beyond
-// the LSO.
+// transactions end, and limit.go and clock.go measure their waits. gaps.go confirms gaps, second_read.go lists the
+// doubts, and unstable.go has the copies from beyond the LSO.
 package markerwait

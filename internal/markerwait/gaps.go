@@ -30,10 +30,10 @@ func MayHaveJumped(fetchOffset, base int64) bool { return base-1 > fetchOffset }
 // StartFunc returns the offset at which a response begins, given its first batch. It may have to decode that.
 type StartFunc func(first batchdecode.Batch, fetchOffset int64) int64
 
-// gap is the offsets from first up to end.
-type gap struct{ first, end int64 }
+// span is the offsets from first up to end.
+type span struct{ first, end int64 }
 
-func (g gap) contains(offset int64) bool { return g.first <= offset && offset < g.end }
+func (g span) contains(offset int64) bool { return g.first <= offset && offset < g.end }
 
 // maxKnownGaps bounds the memory of a partition at 4 kB. A forgotten gap is confirmed again.
 const maxKnownGaps = 256
@@ -41,9 +41,9 @@ const maxKnownGaps = 256
 // gapCheck confirms the gaps in the log of one replica. The zero value knows none.
 type gapCheck struct {
 	// known holds confirmed gaps at which a request may begin, because a skim reads them twice.
-	known []gap
+	known []span
 	// suspect has been at the start of one response.
-	suspect gap
+	suspect span
 	// copied is a copy of that response, if there was room. The confirmation then needs only one batch.
 	copied responseCopy
 }
@@ -56,12 +56,12 @@ type responseCopy struct {
 
 func (h *responseCopy) bytes() int { return len(h.records) + len(h.list)*int(unsafe.Sizeof(h.list[0])) }
 
-func (c *gapCheck) bytes() int { return c.copied.bytes() + len(c.known)*int(unsafe.Sizeof(gap{})) }
+func (c *gapCheck) bytes() int { return c.copied.bytes() + len(c.known)*int(unsafe.Sizeof(span{})) }
 
 // confirm is [Wait.ConfirmStart].
 func (c *gapCheck) confirm(fetchOffset int64, part *kmsg.FetchResponseTopicPartition, room int, startOf StartFunc) *kmsg.FetchResponseTopicPartition {
 	suspect, copied := c.suspect, c.copied
-	c.suspect = gap{}
+	c.suspect = span{}
 	c.dropCopy()
 
 	first, _, err := batchdecode.NextUnchecked(part.RecordBatches)
@@ -69,10 +69,10 @@ func (c *gapCheck) confirm(fetchOffset int64, part *kmsg.FetchResponseTopicParti
 		// The scan passes no offset, and reports the error.
 		return part
 	}
-	shown := gap{fetchOffset, startOf(first, fetchOffset)}
+	shown := span{fetchOffset, startOf(first, fetchOffset)}
 	if suspect.contains(fetchOffset) {
 		// Either response may have jumped, so the lower start wins.
-		c.learn(gap{fetchOffset, min(suspect.end, shown.end)})
+		c.learn(span{fetchOffset, min(suspect.end, shown.end)})
 	}
 
 	switch {
@@ -97,12 +97,12 @@ func (c *gapCheck) confirm(fetchOffset int64, part *kmsg.FetchResponseTopicParti
 // dropCopy has the suspect gap confirmed by a response of the ordinary size.
 func (c *gapCheck) dropCopy() { c.copied = responseCopy{} }
 
-func (c *gapCheck) passes(g gap) bool {
-	return !MayHaveJumped(g.first, g.end) || slices.ContainsFunc(c.known, func(k gap) bool { return k.first <= g.first && g.end <= k.end })
+func (c *gapCheck) passes(g span) bool {
+	return !MayHaveJumped(g.first, g.end) || slices.ContainsFunc(c.known, func(k span) bool { return k.first <= g.first && g.end <= k.end })
 }
 
 // learn records a gap that needs no further confirmation.
-func (c *gapCheck) learn(g gap) {
+func (c *gapCheck) learn(g span) {
 	if c.passes(g) {
 		return
 	}
@@ -117,13 +117,13 @@ func (c *gapCheck) learn(g gap) {
 func (c *gapCheck) learnFromTruncated(end int64, truncated []byte) {
 	const baseOffsetBytes = 8
 	if len(truncated) >= baseOffsetBytes {
-		c.learn(gap{end, max(end, int64(binary.BigEndian.Uint64(truncated)))})
+		c.learn(span{end, max(end, int64(binary.BigEndian.Uint64(truncated)))})
 	}
 }
 
 // trim forgets the gaps below an offset.
 func (c *gapCheck) trim(below int64) {
-	c.known = slices.DeleteFunc(c.known, func(g gap) bool { return g.end <= below })
+	c.known = slices.DeleteFunc(c.known, func(g span) bool { return g.end <= below })
 	if len(c.known) == 0 {
 		c.known = nil
 	}

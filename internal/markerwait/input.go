@@ -33,9 +33,8 @@ type Conditions struct {
 	Now      time.Time
 
 	// Only for a limited wait:
-	HidesMarkers bool   // the broker may serve no markers, or remove them at any time
-	Earlier      Waited // counts towards the limit of that batch
-	Proof        Proof  // of an earlier result, even from another Wait
+	HidesMarkers bool // the broker may serve no markers, or remove them at any time
+	LeaderEpoch  int32
 }
 
 // Response has the valid batches of a response, with the verdicts of its list alone.
@@ -78,8 +77,6 @@ type Result struct {
 	Unconfirmed *Undecidable
 	// Expired counts the transactions that no list has, and whose wait has ended without their marker.
 	Expired int
-	// Proof is set if the batch at Result.Next is undecidable, or must be read again together with its end.
-	Proof Proof
 
 	reread bool // the batch at Result.Next and its marker must both be read again
 }

@@ -26,19 +26,6 @@ const (
 	MaxTime  = 5 * time.Second
 )
 
-// Waited is the time for which a batch has waited for its marker.
-type Waited struct {
-	ProducerID, LastOffset int64
-	For                    time.Duration
-}
-
-// Proof has the offsets that a read needs to see how the transaction of their first batch has ended. That end is not
-// in doubt, only far, so no limit may cut a later read of them short. The zero value is none.
-type Proof struct{ From, To int64 }
-
-// Pending reports whether a read that has decided the offsets below one, and seen those below another, is on its way there.
-func (p Proof) Pending(decided, seen int64) bool { return p.From <= decided && seen < p.To }
-
 // txnWait is the wait of a transaction that was open at the end of a response. The txnLedger cannot hold this,
 // because it forgets transactions and goes back.
 type txnWait struct {
@@ -54,12 +41,11 @@ type txnWait struct {
 	// A list has named the transaction for its batches between these offsets.
 	abortedFrom, abortedTo int64
 
-	// began is on the clock of the waitLimit. It counts only if started is set: a transaction beyond the LSO does not wait.
+	// began is on the clock of the Wait. It counts only if started is set: a transaction beyond the LSO does not wait.
 	began   time.Duration
 	started bool
 
 	unmarked bool // a later response has reached the end of the log without its marker
-	reread   bool // its first waiting batch has been fetched again since
 	reported bool // a list has omitted it, and another has not
 	decided  bool // the lists have decided some of its batches
 }
@@ -116,22 +102,32 @@ func (t *txnWait) name(from, to int64) {
 	t.abortedTo = max(t.abortedTo, to)
 }
 
-// waitLimit measures the waits of one partition. It is a cache: a forgotten transaction waits again.
+// waitLimit measures the waits of one partition. It is a cache: a forgotten transaction waits again. The zero value is
+// an infinite limit, which no wait reaches.
 type waitLimit struct {
+	finite            bool
 	replicaFetchBytes int64
 
-	clock time.Duration // the sum of the calls of Wait.Elapse
 	txns  map[int64][]*txnWait
 	count int // of txns, as of the latest trim
 	// The batches below trustedBelow do not wait, because no read gets beyond it.
 	trustedBelow int64
 	// listsUsed is set once the lists have decided any batch. Until then, an audit could find nothing.
 	listsUsed bool
-	// reread has the batches that are read a second time, because their list contradicts a marker after a gap.
-	reread gap
 }
 
-// observeBatches applies a response once the ledger has it. Like observeList, it may be repeated.
+// observeLimit applies a response to the limit once the ledger has it. It may be repeated.
+func (w *Wait) observeLimit(r *listedResponse, isNew bool) {
+	if !w.limit.finite { // no byte and no list counts
+		return
+	}
+	w.limit.observeBatches(r, &w.ledger)
+	if isNew {
+		w.limit.observeEnd(w.in.HighWatermark)
+	}
+	w.limit.observeList(r, !w.in.HidesMarkers, w.clock.now)
+}
+
 func (l *waitLimit) observeBatches(r *listedResponse, ledger *txnLedger) {
 	sb, from := &r.batches, r.from
 	firstOpen := scanned.IndexOf(sb.Headers, ledger.firstOpen())
@@ -199,13 +195,13 @@ func (l *waitLimit) all(yield func(*txnWait) bool) {
 // observeList: a broker reads that offset before the records, so the response that begins a wait may have an old one.
 func (l *waitLimit) observeEnd(highWatermark int64) {
 	for t := range l.all {
-		t.unmarked = t.unmarked || (t.started && !t.ended && t.end >= highWatermark)
+		t.unmarked = t.unmarked || (l.finite && t.started && !t.ended && t.end >= highWatermark)
 	}
 }
 
 // observeList follows observeBatches. showsEnds is set if a transaction cannot end without a trace, so that the
 // verdict of an earlier list extends into this response, whose own list may omit the transaction.
-func (l *waitLimit) observeList(r *listedResponse, showsEnds bool) {
+func (l *waitLimit) observeList(r *listedResponse, showsEnds bool, now time.Duration) {
 	sb, from, end := &r.batches, r.from, r.batches.End()
 	batches, all := responseIndex{headers: sb.Headers}, responseIndex{headers: r.headers}
 	inView := func(t *txnWait) bool { return t.first < end && from <= t.end }
@@ -214,7 +210,7 @@ func (l *waitLimit) observeList(r *listedResponse, showsEnds bool) {
 			t.abortedTo = batches.reach(t, t.abortedTo)
 		}
 		if r.stable && inView(t) {
-			t.start(l.clock)
+			t.start(now)
 			t.listedBytes += sb.SizeFrom(t.listedTo)
 			t.listedTo = max(t.listedTo, end)
 		}
@@ -250,10 +246,10 @@ func (l *waitLimit) find(h *abortset.Batch) *txnWait {
 }
 
 // await returns the wait of a batch whose transaction has no marker below seen.
-func (l *waitLimit) await(h *abortset.Batch, seen int64, earlier Waited) *txnWait {
-	t := l.find(h)
+func (w *Wait) await(h *abortset.Batch) *txnWait {
+	t, seen := w.limit.find(h), w.ledger.seen
 	if t == nil {
-		t = l.add(h, seen)
+		t = w.limit.add(h, seen)
 	}
 
 	if t.ended {
@@ -266,9 +262,9 @@ func (l *waitLimit) await(h *abortset.Batch, seen int64, earlier Waited) *txnWai
 	}
 	t.end = max(t.end, seen)
 	t.last = max(t.last, h.LastOffset)
-	t.start(l.clock)
-	if earlier.For > 0 && earlier.ProducerID == h.ProducerID && earlier.LastOffset == h.LastOffset {
-		t.began = min(t.began, l.clock-earlier.For)
+	t.start(w.clock.now)
+	if p := &w.clock.past; p.waited > 0 && p.producerID == h.ProducerID && p.lastOffset == h.LastOffset && p.leaderEpoch == w.in.LeaderEpoch {
+		t.began = min(t.began, w.clock.now-p.waited)
 	}
 	return t
 }
@@ -300,7 +296,6 @@ func (l *waitLimit) restart(offset int64) {
 		return true
 	})
 	l.trustedBelow = 0
-	l.reread = gap{}
 }
 
 // maxIdleTxns bounds the transactions outside the offsets that are being read. Without markers, none would ever end.
@@ -341,10 +336,5 @@ func (l *waitLimit) retain(keep func(*txnWait) bool) {
 	}
 }
 
-// bytes returns the memory of the waits, with their shares of the map. It is 0 for nil.
-func (l *waitLimit) bytes() int {
-	if l == nil {
-		return 0
-	}
-	return l.count * (int(unsafe.Sizeof(txnWait{})) + 64)
-}
+// bytes returns the memory of the waits, with their shares of the map.
+func (l *waitLimit) bytes() int { return l.count * (int(unsafe.Sizeof(txnWait{})) + 64) }

@@ -23,9 +23,6 @@ func (w *Wait) WantsLookAhead() bool {
 	if !w.Pending() || w.in.NoLookAhead || w.hasStableRecords(w.FetchOffset(0)) {
 		return false
 	}
-	if w.limit == nil {
-		return true
-	}
 	t := w.limit.find(&w.head)
 	if t == nil || t.ended { // its wait begins anew at the next step
 		t = new(txnWait)
@@ -86,7 +83,7 @@ func (w *Wait) Missing(decided int64) (head abortset.Batch, missing bool) {
 
 // DroppedByList reports whether the lists alone have dropped a batch, and their verdict would apply again.
 func (w *Wait) DroppedByList() bool {
-	if w == nil || w.limit == nil {
+	if w == nil {
 		return false
 	}
 	for t := range w.limit.all {
@@ -98,4 +95,4 @@ func (w *Wait) DroppedByList() bool {
 }
 
 // Limited reports whether the lists can decide a batch. It is false for nil.
-func (w *Wait) Limited() bool { return w != nil && w.limit != nil }
+func (w *Wait) Limited() bool { return w != nil && w.limit.finite }

@@ -47,13 +47,11 @@ func (w *Wait) Empty(decided int64, in *Input) (misses int) {
 		w.trim(maxLedgerBytes)
 		return 0
 	case w.state != lookingAhead:
-		w.emptyTail = gap{w.FetchOffset(decided), in.LastStableOffset}
-	case w.limit == nil:
+		w.emptyTail = span{w.FetchOffset(decided), in.LastStableOffset}
+	case !w.limit.finite:
 		return w.miss(decided)
 	}
-	if w.limit != nil {
-		w.limit.observeEnd(in.HighWatermark)
-	}
+	w.limit.observeEnd(in.HighWatermark)
 	w.readOn()
 	return 0
 }
@@ -96,7 +94,7 @@ func (w *Wait) apply(in *Input, r *Response, res *Result) {
 	}
 	// No read passes an unusable batch. Its error must follow all records before it, or an application that seeks past
 	// it would lose them. Beyond the LSO it is no obstacle yet, and the marker may still come before it.
-	givesUp := res.Err != nil && w.limit != nil && !lookedAhead
+	givesUp := res.Err != nil && w.limit.finite && !lookedAhead
 
 	response := batchRun{Batches: r.Batches}
 	_, response = response.split(scanned.IndexOf(r.Headers, fetchOffset))
@@ -146,7 +144,7 @@ func (w *Wait) apply(in *Input, r *Response, res *Result) {
 		w.dropWaiting()
 	}
 
-	if w.limit == nil && lookedAhead && w.Pending() && w.ledger.seen >= w.in.HighWatermark {
+	if !w.limit.finite && lookedAhead && w.Pending() && w.ledger.seen >= w.in.HighWatermark {
 		// While other producers write, no look-ahead is empty, so Empty never counts a miss. Without one, the
 		// look-aheads would not back off, Missing would report nothing, and head would not be read again.
 		res.Misses = w.miss(res.Next)
@@ -177,9 +175,16 @@ func (w *Wait) settle(res *Result) {
 
 // finishDecision follows decide.
 func (w *Wait) finishDecision(res *Result) {
-	w.requireSecondRead(res)
+	w.reads.pass(res.Next)
+	if u := res.Undecidable; u != nil && w.reads.begin(falseHold, u.BaseOffset, span{u.BaseOffset, u.LastOffset + 1}) {
+		res.Undecidable = nil
+		res.reread = true
+	}
 	if res.reread || res.Undecidable != nil {
-		res.Proof = Proof{From: res.Next, To: w.ledger.seen}
+		// This wait has reached its end. If its time stayed, a few rebalances would add up to the limit, and pass a hold.
+		w.clock.past = Past{proof: span{res.Next, w.ledger.seen}}
+	} else {
+		w.clock.past.pass(res.Next)
 	}
 	if res.reread {
 		// Any outcome may be from a deleted topic or a wrong response, and would decide the second read too.
@@ -191,13 +196,8 @@ func (w *Wait) finishDecision(res *Result) {
 		// The next transaction must not inherit the backoff, or wait up to rereadMisses for its own second read.
 		w.misses = 0
 	}
-
-	// After a seek back, the log may have been repaired, and no second read has been made.
-	if l := w.limit; l != nil && res.Next >= l.trustedBelow {
-		l.trustedBelow = 0
-	}
-	if l := w.limit; l != nil && res.Next >= l.reread.end {
-		l.reread = gap{}
+	if res.Next >= w.limit.trustedBelow { // after a seek back, the log may have been repaired
+		w.limit.trustedBelow = 0
 	}
 }
 
@@ -205,9 +205,7 @@ func (w *Wait) finishDecision(res *Result) {
 func (w *Wait) trim(ledgerBytes int) {
 	w.ledger.trim(w.in.Position, ledgerBytes, &w.head)
 	w.gaps.trim(w.in.Position)
-	if w.limit != nil {
-		w.limit.trim(w.in.Position, w.ledger.seen)
-	}
+	w.limit.trim(w.in.Position, w.ledger.seen)
 }
 
 // use precedes any use of a response.
@@ -217,8 +215,8 @@ func (w *Wait) use(in *Input) {
 		// forgotten. If that happened at every response, batches before a gap would never be decided.
 		w.ledger.changeReplica()
 		w.gaps = gapCheck{}
-		w.doubted = nil
-		w.emptyTail = gap{}
+		w.reads[falseHold] = span{}
+		w.emptyTail = span{}
 		w.DropUnstable()
 	}
 	w.in = *in
@@ -243,11 +241,7 @@ func (w *Wait) observe(r *listedResponse) {
 
 	w.newFrom = w.ledger.seen
 	w.ledger.observe(&r.batches)
-	if w.limit != nil {
-		w.limit.observeBatches(r, &w.ledger)
-		w.limit.observeEnd(w.in.HighWatermark)
-		w.limit.observeList(r, !w.in.HidesMarkers)
-	}
+	w.observeLimit(r, true)
 }
 
 // hasStableRecords reports whether a Fetch at read_committed should return records from an offset on.
@@ -256,7 +250,7 @@ func (w *Wait) hasStableRecords(offset int64) bool {
 	return offset < lso && (offset < w.emptyTail.first || w.emptyTail.end < lso)
 }
 
-// mayLookAhead reports whether a look-ahead could find the marker of a limited wait.
+// mayLookAhead reports whether a look-ahead could find the marker of a transaction.
 func (w *Wait) mayLookAhead(t *txnWait) bool {
 	return !w.in.NoLookAhead && !w.in.HidesMarkers && (!t.unmarked || w.ledger.seen < w.in.HighWatermark)
 }
@@ -274,19 +268,15 @@ func (w *Wait) readOn() {
 		w.ledger.skipAhead(&w.head)
 	}
 
-	next, mayLookAhead := w.FetchOffset(0), !w.in.NoLookAhead
-	if w.limit != nil {
-		t := w.await(&w.head)
-		if w.needsLists(t) && t.listedTo < next {
-			w.state = listing
-			w.listFrom = t.listedTo
-			return
-		}
-		mayLookAhead = w.mayLookAhead(t)
+	next, t := w.FetchOffset(0), w.await(&w.head)
+	if w.needsLists(t) && t.listedTo < next {
+		w.state = listing
+		w.listFrom = t.listedTo
+		return
 	}
 	// If the open transactions are short, a long poll brings the marker soon, and needs no extra request.
 	patient := w.state == buffering && w.in.Now.Before(w.patientUntil())
-	if mayLookAhead && !w.hasStableRecords(next) && !patient {
+	if w.mayLookAhead(t) && !w.hasStableRecords(next) && !patient {
 		// At read_committed, the wait would last as long as any open transaction.
 		w.state = lookingAhead
 	}
@@ -296,7 +286,7 @@ func (w *Wait) readOn() {
 // it. copyTail returns false if the tail is to be fetched again at once.
 func (w *Wait) copyTail(memory *recycle.Buffer, tail *batchRun, room, decidedBytes int) (readsOn bool) {
 	seenBeyond := w.ledger.seen != tail.End() || w.ledger.bookmarkOf(&w.head) != nil
-	mustReread := w.gapFollows(&w.head) && (w.limit == nil || seenBeyond)
+	mustReread := w.gapFollows(&w.head) && (!w.limit.finite || seenBeyond)
 	if mustReread {
 		// Across a gap, only a limited wait can use a copy, and only with its marker. If an earlier read has found none,
 		// the lists will probably decide, and each transaction would have the copies after it downloaded once more.
@@ -336,7 +326,7 @@ func (w *Wait) finishError(at int64, res *Result) {
 		res.Err = nil
 	}
 	cause, ok := errors.AsType[*batchdecode.Error](res.Err)
-	if !ok || !w.Pending() || w.limit != nil {
+	if !ok || !w.Pending() || w.limit.finite {
 		return
 	}
 

@@ -24,6 +24,7 @@ func (w *Wait) CanRefill() bool {
 
 // Refill ends such a skim. The next Fetch begins at the first batch that has no copy.
 func (w *Wait) Refill() {
+	w.clock.refillsTo = max(w.clock.refillsTo, w.ledger.seen)
 	if len(w.waiting) == 0 {
 		w.dropWaiting()
 		return

@@ -119,7 +119,7 @@ func TestMarkerAfterAGapDecidesOnAnyReplica(t *testing.T) {
 }
 
 // The first replica lacks the abort marker at offset 1.
-func TestTransactionBeforeAGapIsNotOpenOnAnotherReplica(t *testing.T) {
+func TestMarkerOfAnotherReplicaInAGapDecides(t *testing.T) {
 	w := newWaitReader(0)
 	w.receive(txnAt(0, 7), plainAt(2), plainAt(3))
 

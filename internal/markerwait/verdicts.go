@@ -55,7 +55,7 @@ func (w *Wait) decide(fresh *batchRun, r *listedResponse, res *Result) (waits bo
 		decided, *sb = sb.split(w.judge(sb, sb == fresh, res))
 		if len(decided.Headers) > 0 {
 			decided.buffer.Retain()
-			res.Decided = append(res.Decided, Decided{Batches: decided.Batches, Buffer: decided.buffer, MayBeWrong: w.limit != nil && w.limit.listsUsed})
+			res.Decided = append(res.Decided, Decided{Batches: decided.Batches, Buffer: decided.buffer, MayBeWrong: w.limit.listsUsed})
 			res.Next = decided.End()
 		}
 		if sb != fresh {
@@ -67,7 +67,7 @@ func (w *Wait) decide(fresh *batchRun, r *listedResponse, res *Result) (waits bo
 			w.head = sb.Headers[0]
 			if !sb.Infos[0].BaseUnknown {
 				// A second read of head begins in this gap.
-				w.gaps.learn(gap{res.Next, w.head.BaseOffset})
+				w.gaps.learn(span{res.Next, w.head.BaseOffset})
 			}
 			if ended, open := w.ledger.find(&w.head); open || ended != nil {
 				// If its transaction has ended, head is undecidable or must be read again. Reading on would not help.
@@ -94,22 +94,16 @@ func (w *Wait) observeAgain(fresh *batchRun, r *listedResponse) {
 		w.ledger.observe(&w.waiting[i])
 	}
 	w.ledger.observe(fresh)
-	if w.limit != nil && r != nil {
+	if r != nil {
 		// Only now are the response's open transactions known. Without its list, they would be read again for one.
-		w.limit.observeBatches(r, &w.ledger)
-		w.limit.observeList(r, !w.in.HidesMarkers)
+		w.observeLimit(r, false)
 	}
 }
 
 // headWaits reports whether to read on for head, whose transaction is open. Otherwise it must be fetched again.
 func (w *Wait) headWaits() bool {
-	if w.limit == nil {
-		return true
-	}
 	t := w.await(&w.head)
-	if t.unmarked && !t.reread && w.ledger.gapFollows(&w.head) {
-		// Compaction has probably removed head together with its marker. Only a Fetch at head shows that.
-		t.reread = true
+	if t.unmarked && w.ledger.gapFollows(&w.head) && w.reads.begin(compactedHead, w.head.LastOffset, span{t.first, t.last + 1}) {
 		return false
 	}
 	return w.copyReadsOn(t) || !w.limitReached(&w.head, t)
@@ -124,28 +118,24 @@ func (w *Wait) copyReadsOn(t *txnWait) bool {
 	return w.hasStableRecords(w.ledger.seen) || (w.mayLookAhead(t) && w.ledger.seen < w.in.HighWatermark)
 }
 
-func (w *Wait) await(h *abortset.Batch) *txnWait {
-	return w.limit.await(h, w.ledger.seen, w.in.Earlier)
-}
-
 // limitReached reports whether the lists decide a batch whose marker has not been read.
 func (w *Wait) limitReached(h *abortset.Batch, t *txnWait) bool {
 	switch {
 	case h.LastOffset < w.limit.trustedBelow:
 		return true
-	case w.needsLists(t):
+	case !w.limit.finite, w.needsLists(t):
 		return false
 	case w.in.HidesMarkers:
 		return true
-	case w.in.Proof.Pending(h.LastOffset, w.ledger.seen):
+	case w.clock.past.proves(h.LastOffset, w.ledger.seen):
 		// The responses of this read end at other offsets, so one may reach the byte limit just before the proof.
-		return w.limit.clock-t.began > MaxTime
+		return w.clock.now-t.began > MaxTime
 	case t.named(h) && !w.statesCommit(h) && !w.hasStableRecords(w.ledger.seen) && !w.mayLookAhead(t):
 		// It cannot leak, and nothing is left to read. Until then it waits like any other: a list also names a committed
 		// transaction whose marker was never written, if the producer's next one aborts.
 		return true
 	default:
-		return t.bytes >= MaxBytes || w.limit.clock-t.began > MaxTime
+		return t.bytes >= MaxBytes || w.clock.now-t.began > MaxTime
 	}
 }
 
@@ -179,10 +169,10 @@ func (w *Wait) judge(sb *batchRun, fresh bool, res *Result) int {
 			decided = t != nil && sb.judgeUnstable(i, t)
 		case t != nil:
 			decided = w.judgeEnded(sb, i, t, fresh, res)
-		case open && w.limit != nil:
-			decided = w.judgeOpen(sb, i, fresh, res)
 		case open && w.misses > 0 && sb.Headers[i].ProducerID == w.head.ProducerID: // the log ends without its marker
 			decided = sb.useStated(w.stated, i, res)
+		case open:
+			decided = w.judgeOpen(sb, i, fresh, res)
 		}
 		if !decided {
 			return i
@@ -255,11 +245,9 @@ func (w *Wait) judgeEnded(sb *batchRun, i int, t *txn, fresh bool, res *Result) 
 	case verdict == sb.Verdicts[i]:
 		// The list and the marker agree, which is enough even across an offset gap. The cases below are for
 		// disagreements, and would stop a compacted partition or report a false anomaly.
-	case w.in.ByName && t.end >= w.rereadTo && (!fresh || t.end < w.newFrom):
+	case w.in.ByName && (!fresh || t.end < w.newFrom) && w.reads.begin(recreatedTopic, t.end, span{0, max(w.ledger.seen, t.end+1)}):
 		// The batch and the marker came in different responses, and the topic may have been recreated in between. A
-		// commit marker of one log must not release an aborted batch of the other, so read both again. Do so only
-		// once, or a list that is really wrong would stall the partition.
-		w.rereadTo = max(w.ledger.seen, t.end+1)
+		// commit marker of one log must not release an aborted batch of the other, so read both again.
 		res.reread = true
 		return false
 	case beforeGap:
@@ -279,7 +267,7 @@ func (w *Wait) judgeEnded(sb *batchRun, i int, t *txn, fresh bool, res *Result) 
 // To be wrong, a list would have to omit the batch, and the cleaner to remove it and later its marker during one wait.
 func (w *Wait) listsConfirm(sb *batchRun, i int, t *txn) bool {
 	switch {
-	case w.limit == nil:
+	case !w.limit.finite:
 		return false
 	case sb.Verdicts[i] == abortset.Drop:
 		return t.ending == aborted
@@ -296,7 +284,7 @@ func (w *Wait) judgeUnmarked(sb *batchRun, i int, t *txn, res *Result) (decided 
 	h := &sb.Headers[i]
 	// Old cleaners removed markers from healthy topics, and their lists are right. Only an unwritten marker also makes
 	// the list wrong. A hold comes too late for that if a part of the transaction has been returned.
-	if w.limit == nil || (t.evidence == OtherEpoch && !w.limit.decided(h)) {
+	if !w.limit.finite || (t.evidence == OtherEpoch && !w.limit.decided(h)) {
 		res.Undecidable = withoutMarker(h, t)
 		return false
 	}
@@ -312,16 +300,14 @@ func (w *Wait) judgeUnmarked(sb *batchRun, i int, t *txn, res *Result) (decided 
 func (w *Wait) judgeAcrossGap(sb *batchRun, i int, t *txn, res *Result) (decided bool) {
 	h := &sb.Headers[i]
 	switch {
-	case w.limit != nil && t.ending == aborted && w.limit.findNamed(h) != nil: // another list agrees with the marker
+	case t.ending == aborted && w.limit.findNamed(h) != nil: // another list agrees with the marker
 	case sb.useStated(w.stated, i, res):
 		return true
-	case w.limit == nil:
+	case !w.limit.finite:
 		res.Undecidable = contradictedAcrossGap(h, t)
 		return false
-	case !w.limit.reread.contains(h.LastOffset):
-		// A list that races with the cleaner can omit the transaction once. The second read counts for the rest of the
-		// response, or each of its batches would need one.
-		w.limit.reread = gap{h.LastOffset, sb.End()}
+	case w.reads.begin(listRace, h.LastOffset, span{h.LastOffset, sb.End()}):
+		// The second read counts for the rest of the response, or each of its batches would need one.
 		return false
 	case h.BaseOffset <= t.reportedAt:
 		t.reportedAt = h.BaseOffset
@@ -367,21 +353,4 @@ func (w *Wait) warn(u *Undecidable, res *Result) {
 // gapFollows reports whether a copy of an open transaction's batch is useless, because it must be read again.
 func (w *Wait) gapFollows(h *abortset.Batch) bool {
 	return !w.in.HidesMarkers && w.ledger.gapFollows(h)
-}
-
-// requireSecondRead withholds the first finding that a batch is undecidable. A list that races with the cleaner can
-// omit a transaction once, and a stop would then offer a seek past the batch of a healthy log.
-func (w *Wait) requireSecondRead(res *Result) {
-	if w.doubted != nil && res.Next > w.doubted.LastOffset {
-		// It has been decided after all, so the finding must not count after a seek back.
-		w.doubted = nil
-	}
-
-	found := res.Undecidable
-	if found == nil || (w.doubted != nil && w.doubted.BaseOffset <= found.LastOffset && found.BaseOffset <= w.doubted.LastOffset) {
-		return
-	}
-	w.doubted = found
-	res.Undecidable = nil
-	res.reread = true
 }

@@ -1,8 +1,6 @@
 package markerwait
 
 import (
-	"time"
-
 	"example.com/readcommitted/abortset"
 	"example.com/readcommitted/internal/stated"
 )
@@ -24,7 +22,7 @@ const (
 	listing
 )
 
-// Wait decides the batches of one partition by their markers. The zero value has read nothing, and has no limit.
+// Wait decides the batches of one partition by their markers. The zero value has read nothing, and its limit is infinite.
 // It is not safe for concurrent use.
 type Wait struct {
 	state readState
@@ -40,23 +38,21 @@ type Wait struct {
 	decidedLittle bool
 	unstable      unstableCopies
 
-	limit    *waitLimit       // nil if only markers decide
+	limit    waitLimit
+	clock    clock
+	reads    secondReads
 	listFrom int64            // the fetch offset in state listing
 	stated   []stated.Outcome // as of the latest step
 
-	// in describes the latest response. Its Replica is the one whose log the next four fields describe.
+	// in describes the latest response. Its Replica is the one whose log the next three fields describe.
 	in     Input
 	ledger txnLedger
 	gaps   gapCheck
-	// doubted is a batch that one read has found undecidable, or nil.
-	doubted *Undecidable
 	// emptyTail has the last offsets below an LSO, if they are known to have no batch.
-	emptyTail gap
+	emptyTail span
 
 	// newFrom is the lowest offset that no response before the latest had shown.
 	newFrom int64
-	// rereadTo follows the markers that have been read again because of Input.ByName. They are trusted from then on.
-	rereadTo int64
 
 	// Without a limit, misses counts the look-aheads that found no marker for head, while the decided offset was missedFrom.
 	misses     int
@@ -66,7 +62,7 @@ type Wait struct {
 // NewLimited returns a wait in which the lists decide a transaction whose marker is far away or lost.
 // replicaFetchBytes is as in [abortset.Doubt].
 func NewLimited(replicaFetchBytes int) *Wait {
-	return &Wait{limit: &waitLimit{replicaFetchBytes: int64(replicaFetchBytes)}}
+	return &Wait{limit: waitLimit{finite: true, replicaFetchBytes: int64(replicaFetchBytes)}}
 }
 
 // Drop has all batches after the decided ones fetched again. The outcomes stay known.
@@ -85,25 +81,9 @@ func (w *Wait) dropWaiting() {
 
 // Forget drops the waiting batches and all outcomes, because the log may have changed from the decided offset on.
 func (w *Wait) Forget(decided int64) {
-	*w = Wait{limit: w.limit}
-	if w.limit != nil {
-		w.limit.restart(decided)
-	}
-}
-
-// Elapse adds to the time of a limited wait that is pending, and returns that of its first batch. Call Settle next.
-func (w *Wait) Elapse(d time.Duration) Waited {
-	t := w.await(&w.head)
-	w.limit.clock += d
-	return Waited{ProducerID: w.head.ProducerID, LastOffset: w.head.LastOffset, For: w.limit.clock - t.began}
+	*w = Wait{limit: w.limit, clock: w.clock}
+	w.limit.restart(decided)
 }
 
 // GiveUp ends a limited wait that is pending, because no response gets beyond its fetch offset. Call Settle next.
 func (w *Wait) GiveUp(decided int64) { w.limit.trustedBelow = w.FetchOffset(decided) }
-
-// Expire is like GiveUp, but a transaction whose lists may be incomplete still waits.
-func (w *Wait) Expire() {
-	for t := range w.limit.all {
-		t.began = w.limit.clock - 2*MaxTime
-	}
-}

@@ -146,7 +146,7 @@ func (w *waitReader) settle() pass.Result {
 // elapse lets time pass without a response.
 func (w *waitReader) elapse(d time.Duration) pass.Result {
 	if w.wait.Limited() && w.wait.Pending() {
-		w.wait.Elapse(d)
+		w.wait.Tick(w.next, markerwait.Tick{Elapsed: d, Pace: markerwait.AtEnd})
 	}
 	return w.settle()
 }

@@ -6,6 +6,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"example.com/readcommitted/internal/markerwait"
 	"example.com/readcommitted/internal/pass"
 	"example.com/readcommitted/rcconsumer/internal/committrack"
 	"example.com/readcommitted/rcconsumer/internal/cursor"
@@ -256,8 +257,8 @@ func (p *State) Close() {
 	defer p.unlock()
 	p.giveUpLocked()
 	p.closed = true
-	if earlier := p.wait.clock.earlier; earlier != (earlierWait{}) {
-		p.env.earlierWaits.put(p.Key(), earlier)
+	if past := p.cursor.Wait().Past(); past != (markerwait.Past{}) {
+		p.env.earlierWaits.put(p.Key(), past)
 	}
 	p.flushTotalsLocked()
 	p.recordOriginLocked()

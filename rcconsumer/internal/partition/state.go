@@ -152,7 +152,9 @@ func New(env *Env, key Key, start kgoopt.Offset) *State {
 		ReadUncommitted: env.ReadUncommitted,
 	}
 	p.decoded.L = locker{p}
-	p.wait.clock = waitClock{earlier: env.earlierWaits.take(key), share: downloadShare{counted: env.Downloaded.Load()}}
+	if w := p.cursor.Wait(); w != nil {
+		w.Resume(env.earlierWaits.take(key), env.Downloaded.Load())
+	}
 	p.startAtLocked(start) // no other goroutine can reach p yet
 	return p
 }

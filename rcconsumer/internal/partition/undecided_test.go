@@ -350,7 +350,7 @@ func TestWaitStaysOverAfterASeekBack(t *testing.T) {
 	f := newFixture(t, Config{ReplicaFetchBytes: 1000}, exactly(10))
 	f.respond(records(20, data(10, 10).Txn(7).Size(1000)))
 	for offset := int64(11); offset <= 13; offset++ {
-		f.p.Tick(maxTimePerMiB)
+		f.p.Tick(2 * time.Second)
 		f.respond(records(20, data(offset, offset).Txn(7)))
 	}
 	f.take(4)

@@ -1,18 +1,17 @@
 package partition
 
 import (
+	"sync"
 	"time"
 
+	"example.com/readcommitted/internal/markerwait"
 	"example.com/readcommitted/internal/pass"
 	"example.com/readcommitted/rcconsumer/internal/fetchbuf"
 	"example.com/readcommitted/rcconsumer/internal/fetchsched"
 )
 
-// A limited wait for a marker ends after markerwait.MaxTime of its own. Beside 47 other backlogs, a marker that is 4 MB
-// away takes as long as 190 MB. So the time of a download counts only by the partition's share of it.
-//
-// A throttled broker sends no response for longer than the limit, so the owner's timer measures the time, and releases
-// the batches.
+// A throttled broker sends no response for longer than the limit, so the owner's timer tells a wait the time, and
+// releases its batches.
 
 // startTicksLocked has the owner call Tick.
 func (p *State) startTicksLocked() {
@@ -36,7 +35,10 @@ func (p *State) Tick(elapsed time.Duration) (waits bool) {
 		return p.wait.timed
 	}
 
-	p.runClockLocked(elapsed)
+	tick := markerwait.Tick{Elapsed: elapsed, Pace: p.waitPaceLocked(), Connections: p.env.Downloading.Load(), Downloaded: p.env.Downloaded.Load()}
+	if w.Tick(p.cursor.Decided(), tick) == markerwait.Reading {
+		p.events.WantsSlot = p.env.Budget.LimitsFetches() && w.Stalled()
+	}
 	before := p.cursor.Request()
 	p.settleLocked()
 	if p.cursor.Request() != before {
@@ -48,40 +50,9 @@ func (p *State) Tick(elapsed time.Duration) (waits bool) {
 	return true
 }
 
-// runClockLocked adds the time of a tick to a limited wait that is pending.
-func (p *State) runClockLocked(elapsed time.Duration) {
-	clock := &p.wait.clock
-	switch p.waitPaceLocked() {
-	case waitStopped:
-		clock.reading = readingTime{}
-	case waitReading:
-		clock.reading.add(elapsed, p.env.Downloading.Load())
-		p.events.WantsSlot = p.env.Budget.LimitsFetches() && p.cursor.Wait().Stalled()
-	case waitThrottled:
-		p.elapseLocked(scale(elapsed, clock.share.recent(p.env.Downloaded.Load())))
-	case waitAtEnd:
-		p.elapseLocked(elapsed)
-	}
-}
-
-// waitPace says how time counts for a wait.
-type waitPace uint8
-
-const (
-	// waitStopped is for a wait that something else keeps from reading on. Otherwise a slow handler, other waits or an
-	// outage would have the lists decide a transaction whose marker is one response away.
-	waitStopped waitPace = iota
-	// waitReading counts at the next response, by the partition's share of the download.
-	waitReading
-	// waitThrottled counts at once, by its recent share, because the next response may take 10 s.
-	waitThrottled
-	// waitAtEnd counts in full. The partition has nothing to read.
-	waitAtEnd
-)
-
-func (p *State) waitPaceLocked() waitPace {
+func (p *State) waitPaceLocked() markerwait.Pace {
 	if p.paused() || p.awaitsTurnLocked() || p.fetcher == nil || p.failures.fetch.Active() {
-		return waitStopped
+		return markerwait.Stopped
 	}
 	end := p.pos.LastStableOffset
 	if p.cursor.Wait().WantsLookAhead() {
@@ -90,48 +61,23 @@ func (p *State) waitPaceLocked() waitPace {
 	hasRoom := !p.readsAheadLocked() && p.hasRoomLocked() && !p.fetcher.OutOfRoom()
 	switch link := p.fetcher.Link(time.Now()); {
 	case link == LinkDown:
-		return waitStopped
+		return markerwait.Stopped
 	case !p.cursor.ExpectsData(end):
-		return waitAtEnd
-	case p.readsAgainLocked(), !hasRoom && !p.env.Budget.InDemand():
-		return waitStopped
+		return markerwait.AtEnd
+	case !hasRoom && !p.env.Budget.InDemand():
+		return markerwait.Stopped
 	case link == LinkThrottled:
-		return waitThrottled
+		return markerwait.Throttled
 	default:
-		return waitReading
+		return markerwait.Reading
 	}
 }
 
-// readsAgainLocked reports whether the partition repeats a read for a reason of the consumer's own. A seek is none: a
-// program that often seeks would never get beyond the wait.
-func (p *State) readsAgainLocked() bool {
-	clock := &p.wait.clock
-	return p.cursor.Offset() < clock.refillsTo || clock.earlier.proof.Pending(p.cursor.Decided(), p.cursor.Offset())
-}
-
-// chargeWaitLocked precedes the scan of a response, and adds the partition's share of the time since the previous one.
+// chargeWaitLocked precedes the scan of a response.
 func (p *State) chargeWaitLocked(pr *Response) {
-	w, clock := p.cursor.Wait(), &p.wait.clock
-	if !w.Limited() {
-		return
+	if w := p.cursor.Wait(); w.Limited() {
+		w.Received(p.cursor.Decided(), int64(len(pr.Part.RecordBatches)), p.env.Downloaded.Load(), pr.TotalBytes == 0 && pr.Fetcher != nil)
 	}
-	share := clock.share.add(int64(len(pr.Part.RecordBatches)), p.env.Downloaded.Load())
-	if pr.TotalBytes == 0 && pr.Fetcher != nil { // no other partition has displaced its records
-		share = 1
-	}
-	if w.Pending() && clock.reading.all > 0 {
-		p.elapseLocked(clock.reading.own(len(pr.Part.RecordBatches), share))
-	}
-	clock.reading = readingTime{}
-	if p.cursor.Offset() >= clock.refillsTo {
-		clock.refillsTo = 0
-	}
-}
-
-func (p *State) elapseLocked(d time.Duration) {
-	earlier := &p.wait.clock.earlier
-	earlier.Waited = p.cursor.Wait().Elapse(d)
-	earlier.leaderEpoch = p.leaderEpoch
 }
 
 // settleLocked follows an event other than a response with records that may end or redirect a wait.
@@ -146,7 +92,6 @@ func (p *State) settleLocked() {
 	res := scanner.Settle(o)
 	p.reportScanLocked(&res, scanner, p.sourceLocked())
 	if res.Next == p.cursor.Decided() && res.Wait.Undecidable == nil {
-		p.wait.clock.earlier.apply(&res)
 		p.cursor.Redirected(before)
 		return
 	}
@@ -173,4 +118,31 @@ func (p *State) giveUpWaitLocked() bool {
 	w.GiveUp(p.cursor.Decided())
 	p.settleLocked()
 	return true
+}
+
+// earlierWaits carries a markerwait.Past from one assignment of a partition to the next. The zero value is empty. It is
+// safe for concurrent use.
+type earlierWaits struct {
+	mu    sync.Mutex
+	waits map[Key]markerwait.Past
+}
+
+// maxEarlierWaits bounds the memory for partitions that never return.
+const maxEarlierWaits = 1 << 14
+
+func (e *earlierWaits) put(k Key, past markerwait.Past) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if e.waits == nil || len(e.waits) == maxEarlierWaits {
+		e.waits = make(map[Key]markerwait.Past)
+	}
+	e.waits[k] = past
+}
+
+func (e *earlierWaits) take(k Key) markerwait.Past {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	past := e.waits[k]
+	delete(e.waits, k)
+	return past
 }

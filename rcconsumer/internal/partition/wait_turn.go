@@ -201,7 +201,6 @@ func (p *State) refillLocked() {
 		return
 	}
 	before := p.cursor.Request()
-	p.wait.clock.refillsTo = max(p.wait.clock.refillsTo, before.Offset)
 	p.cursor.Wait().Refill()
 	p.redirectLocked(before)
 }
