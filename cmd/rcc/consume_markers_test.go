@@ -76,7 +76,7 @@ func TestConsumeWithAWrongList(t *testing.T) {
 		{unlistedAbort, "--trust-aborted-list -e stable", "0 1 2 3 5 ", cli.ExitFindings, leaked},
 		{unlistedAbort, "--trust-aborted-list -e stable -g g", "0 1 2 3 5 ", cli.ExitFindings, leaked},
 		{unlistedAbort[:3], "--trust-aborted-list -e stable", "0 1 2 3 ", cli.ExitFindings, leaked},
-		{unlistedAbort, "--trust-aborted-list -e stable --last 2", "0 1 2 3 5 ", cli.ExitFindings, leaked},
+		{unlistedAbort, "--trust-aborted-list -e stable --last 2", "3 5 ", cli.ExitFindings, "printed aborted records of producer 7 within offsets 3 to 3"},
 		{listedCommit, "--trust-aborted-list -e stable -o 2", "5 ", cli.ExitFindings, "offsets 2 to 3"},
 		{listedCommit, "--trust-aborted-list -e stable", "0 5 ", cli.ExitFindings, skipped},
 		{listedCommit, "--trust-aborted-list -n 2 -g g", "0 5 ", cli.ExitFindings, skipped},

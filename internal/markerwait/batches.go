@@ -34,11 +34,14 @@ func (sb *batchRun) split(n int) (first, rest batchRun) {
 // clone returns a copy that refers neither to the response nor to the scanner, whose memory may be reused.
 // If response is not nil, the copy has a buffer of the same pool.
 func (sb *batchRun) clone(response *recycle.Buffer) batchRun {
-	records, buffer := response.Copy(sb.Records[sb.Start : sb.Start+sb.Size()])
-	return batchRun{
-		Batches: scanned.Batches{Records: records, Infos: slices.Clone(sb.Infos), Headers: slices.Clone(sb.Headers), Verdicts: slices.Clone(sb.Verdicts)},
-		buffer:  buffer, memory: sb.copyMemory(),
+	copied := batchRun{
+		Batches: scanned.Batches{Infos: slices.Clone(sb.Infos), Headers: slices.Clone(sb.Headers), Verdicts: slices.Clone(sb.Verdicts)},
+		memory:  sb.copyMemory(),
 	}
+	if sb.Records != nil {
+		copied.Records, copied.buffer = response.Copy(sb.Records[sb.Start : sb.Start+sb.Size()])
+	}
+	return copied
 }
 
 // countFitting returns the number of leading batches whose copies fit the room.

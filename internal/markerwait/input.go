@@ -37,11 +37,13 @@ type Conditions struct {
 	LeaderEpoch  int32
 }
 
-// Response has the valid batches of a response, with the verdicts of its list alone.
+// Response has the valid batches of a response, with the verdicts of its list alone. A caller that needs only their
+// final verdicts can leave Records nil.
 type Response struct {
 	scanned.Batches
-	List []kmsg.FetchResponseTopicPartitionAbortedTransaction
-	Err  error // of the batch after them
+	List      []kmsg.FetchResponseTopicPartitionAbortedTransaction
+	Err       error  // of the batch after them
+	Truncated []byte // the beginning of that batch, if the broker has cut it
 	// Memory is that of the response, if it is reusable. Copies then come from its pool.
 	Memory *recycle.Buffer
 }

@@ -111,7 +111,7 @@ func (w *Wait) apply(in *Input, r *Response, res *Result) {
 	view := listedResponse{batches: response, from: fetchOffset, stable: !lookedAhead, headers: r.Headers, list: r.List}
 	w.observe(&view)
 	if res.Err == nil {
-		w.gaps.learnFromTruncated(response.End(), r.Records[r.Size():])
+		w.gaps.learnFromTruncated(response.End(), r.Truncated)
 	}
 	if givesUp {
 		w.limit.trustedBelow = response.End()

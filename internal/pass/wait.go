@@ -3,6 +3,7 @@ package pass
 import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"example.com/readcommitted/batchdecode"
 	"example.com/readcommitted/internal/markerwait"
 )
 
@@ -17,9 +18,20 @@ func (s *Scanner) Settle(o Options) Result {
 	return res
 }
 
+// Headers returns a response that was fetched at an offset, without its records, for any later Wait.Apply from there on.
+// The error is that of the batch after the valid ones.
+func Headers(offset int64, records []byte, list []kmsg.FetchResponseTopicPartitionAbortedTransaction) (markerwait.Response, error) {
+	s, o := new(scratch), Options{Offset: offset, Wait: new(markerwait.Wait)}
+	err := s.readHeaders(&o, records, batchdecode.Next)
+	s.rebaseFirst(&o, 0)
+	_, batches := new(s.listed(nil, list)).Split(s.firstFrom(offset))
+	return markerwait.Response{Batches: batches, List: list}, err
+}
+
 // applyToWait follows readHeaders.
 func (s *scratch) applyToWait(o *Options, records []byte, list []kmsg.FetchResponseTopicPartitionAbortedTransaction, res *Result) {
 	response := markerwait.Response{Batches: s.listed(records, list), List: list, Err: res.Err, Memory: o.Memory}
+	response.Truncated = records[response.Size():]
 	res.Wait = o.Wait.Apply(o.Offset, &o.Input, &response, o.Stated)
 	if res.Wait.UsedList {
 		res.Anomalies = s.appendDuplicates(res.Anomalies)

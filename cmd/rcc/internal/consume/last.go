@@ -13,10 +13,10 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"example.com/readcommitted/abortset"
 	"example.com/readcommitted/cmd/rcc/internal/cli"
 	"example.com/readcommitted/cmd/rcc/internal/leader"
 	"example.com/readcommitted/internal/broker"
+	"example.com/readcommitted/internal/markerwait"
 	"example.com/readcommitted/internal/pass"
 	"example.com/readcommitted/rcconsumer"
 )
@@ -90,7 +90,7 @@ func (f *lastFinder) find(ctx context.Context, ranges []*offsetRange) map[*offse
 			end = rng.from
 		}
 		all = append(all, &backwardSearch{
-			finder: f, partition: rng.leader, from: end, hi: end, missing: f.spec.last, step: f.spec.last, outcomes: f.newOutcomes(ctx, rng.leader, end),
+			finder: f, partition: rng.leader, from: end, hi: end, missing: f.spec.last, step: f.spec.last, replay: f.newReplay(ctx, rng.leader, end),
 		})
 		total += max(0, end-rng.leader.LogStart)
 	}
@@ -103,10 +103,9 @@ func (f *lastFinder) find(ctx context.Context, ranges []*offsetRange) map[*offse
 		}
 		f.leaders.Read(ctx, isolation, cursors)
 		f.followRetention(ctx, active)
-		for _, s := range active {
-			s.completeWindow()
+		if !f.spec.uncommitted {
+			f.decide(ctx, active)
 		}
-		f.lookAhead(ctx, active)
 		for _, s := range active {
 			s.endWindow()
 		}
@@ -123,6 +122,18 @@ func (f *lastFinder) find(ctx context.Context, ranges []*offsetRange) map[*offse
 		}
 	}
 	return failed
+}
+
+// decide finds the aborted batches of the windows that have been read.
+func (f *lastFinder) decide(ctx context.Context, searches []*backwardSearch) {
+	searches = slices.DeleteFunc(slices.Clone(searches), func(s *backwardSearch) bool { return s.window.abandoned || s.partition.Err != nil })
+	for _, s := range searches {
+		s.replay.begin(f.newWait(), &s.window, s.hi)
+	}
+	f.lookAhead(ctx, searches)
+	for _, s := range searches {
+		s.replay.finish()
+	}
 }
 
 // followRetention lets a search go on if the beginning of its window has been deleted.
@@ -181,9 +192,7 @@ type backwardSearch struct {
 	floor       int64
 	offsetBytes float64 // in the latest window that had any
 
-	outcomes                  txnOutcomes
-	lastStable, highWatermark int64
-
+	replay replay
 	window window
 }
 
@@ -193,20 +202,15 @@ type window struct {
 	start     int64 // it falls to the first record of the first batch
 	bytes     int64
 	records   []offsetRun // in offset order
-	abandoned bool        // it seems too large, or has a corrupt batch that may not be needed
+	responses []markerwait.Response
+	abandoned bool // it seems too large, or has a corrupt batch that may not be needed
 }
 
-// offsetRun is the offsets of consecutive records of a batch. A marker and an offset gap have none.
+// offsetRun is the offsets of consecutive records of a batch.
 type offsetRun struct {
-	txnRole
 	first, count int64
-	position     int64 // of the batch; from the window's start, until the window is complete
-	gap          bool
-}
-
-// needsMarker is false for producer ID -1, which Kafka accepts in a transactional batch, and never writes a marker for.
-func (run offsetRun) needsMarker() bool {
-	return run.kind == abortset.Transactional && run.producer >= 0
+	batch        int64 // its last offset
+	err          error // the rest of the batch cannot be decoded, which matters only if it is not aborted
 }
 
 func (s *backwardSearch) done() bool {
@@ -237,16 +241,10 @@ func (s *backwardSearch) sizeNextFetch() {
 
 func (s *backwardSearch) consume(fetched *leader.Fetched) error {
 	w := &s.window
-	s.lastStable = max(s.partition.LSO, fetched.LastStableOffset) // a response may have -1
-	s.highWatermark = max(s.partition.HW, fetched.HighWatermark)
-	batches, err := s.finder.scan(s.partition, fetched, w.Next)
-	for _, b := range batches {
-		if decodeErr := w.add(b); decodeErr != nil {
-			err = decodeErr
-			break
-		}
-	}
-	s.outcomes.append(batches) // the response may go beyond the search's end
+	in := &s.replay.in
+	in.LastStableOffset = max(in.LastStableOffset, s.partition.LSO, fetched.LastStableOffset) // a response may have -1
+	in.HighWatermark = max(in.HighWatermark, s.partition.HW, fetched.HighWatermark)
+	err := w.add(fetched, s.finder.spec.uncommitted)
 	if w.bytes > 0 {
 		s.offsetBytes = float64(w.bytes) / float64(max(1, min(w.Next, w.End)-w.start))
 	}
@@ -262,60 +260,57 @@ func (s *backwardSearch) consume(fetched *leader.Fetched) error {
 	return err
 }
 
-// add moves the window's read past a batch. It extends the window to all records of the first one.
-func (w *window) add(b searchedBatch) error {
-	if w.Next < min(b.BaseOffset(), w.End) {
-		w.records = append(w.records, offsetRun{gap: true})
-	}
-	if b.BaseOffset() < w.End && w.Next < w.End {
-		if b.BaseOffset() < w.start {
-			w.start = max(w.LogStart, min(w.start, leader.FirstOffset(b.Batch)))
-		}
-		if err := w.addRecords(b); err != nil && !b.listed && (b.entry == nil || b.entry.Committed) { // the consumer decodes no aborted batch
-			w.Next = max(w.Next, b.kept.First())
+// add moves the window's read past the valid batches of a response, and returns the error of the one after them.
+func (w *window) add(fetched *leader.Fetched, uncommitted bool) error {
+	// This scan keeps the batches that a marker of a later response may commit.
+	res := new(pass.Scanner).Scan(pass.Options{Offset: w.Next, ReadUncommitted: true}, fetched.RecordBatches, nil)
+	if !uncommitted {
+		response, err := pass.Headers(w.Next, fetched.RecordBatches, fetched.AbortedTransactions)
+		if len(response.Headers) == 0 {
 			return err
 		}
-		w.bytes += int64(len(b.Bytes()))
+		w.responses = append(w.responses, response)
+		res.Next = response.End()
+		res.Err = err
 	}
-	w.Next = b.LastOffset() + 1
-	return nil
+
+	w.bytes += res.Extent.Bytes
+	for _, k := range res.Kept {
+		if k.First() < min(w.End, res.Next) {
+			w.addRecords(k)
+		} else {
+			w.bytes -= int64(len(k.Batch.Bytes()))
+		}
+	}
+	w.Next = res.Next
+	return res.Err
 }
 
-// addRecords decodes only a batch from which compaction has removed records, or one of an old format.
-func (w *window) addRecords(b searchedBatch) error {
+// addRecords extends the window to all records of its first batch. It decodes only a batch from which compaction has
+// removed records, or one of an old format.
+func (w *window) addRecords(k pass.Kept) {
+	if k.Batch.BaseOffset() < w.start {
+		w.start = max(w.LogStart, min(w.start, leader.FirstOffset(k.Batch)))
+	}
 	add := func(first, end int64) {
 		first = max(first, w.start)
 		end = min(end, w.End)
 		if first < end {
-			w.records = append(w.records, offsetRun{txnRole: b.txnRole, first: first, count: end - first, position: w.bytes})
+			w.records = append(w.records, offsetRun{first: first, count: end - first, batch: k.Last})
 		}
 	}
-	switch {
-	case b.endsTxn():
-		w.records = append(w.records, offsetRun{txnRole: b.txnRole, position: w.bytes})
-	case b.kept == nil:
-	case int64(b.kept.Records) == b.LastOffset()-b.BaseOffset()+1:
-		add(b.BaseOffset(), b.LastOffset()+1)
-	default:
-		k := *b.kept
-		k.From = min(k.From, w.start)
-		records, err := new(pass.Decoder).Append(nil, k)
-		for _, r := range records {
-			add(r.Offset, r.Offset+1)
-		}
-		return err
+	if int64(k.Records) == k.Last-k.Batch.BaseOffset()+1 {
+		add(k.Batch.BaseOffset(), k.Last+1)
+		return
 	}
-	return nil
-}
 
-// completeWindow follows the window's read.
-func (s *backwardSearch) completeWindow() {
-	w := &s.window
-	if w.EmptyTail {
-		w.records = append(w.records, offsetRun{gap: true})
+	k.From = min(k.From, w.start)
+	records, err := new(pass.Decoder).Append(nil, k)
+	for _, r := range records {
+		add(r.Offset, r.Offset+1)
 	}
-	for i := range w.records {
-		w.records[i].position -= w.bytes + s.bytes
+	if err != nil {
+		w.records = append(w.records, offsetRun{first: k.First(), batch: k.Last, err: err})
 	}
 }
 
@@ -338,13 +333,17 @@ func (s *backwardSearch) endWindow() {
 
 func (s *backwardSearch) count(w *window) {
 	for _, run := range slices.Backward(w.records) {
-		if s.missing == 0 { // an earlier run could cost a lookup
-			break
+		if s.missing == 0 || s.replay.dropped[run.batch] {
+			continue
 		}
-		if n := min(run.count, s.missing); s.outcomes.prepend(run) && n > 0 {
-			s.missing -= n
-			s.from = run.first + run.count - n
+		if run.err != nil {
+			s.partition.Err = run.err
+			w.Next = run.first
+			return
 		}
+		n := min(run.count, s.missing)
+		s.missing -= n
+		s.from = run.first + run.count - n
 	}
 	if w.bytes >= s.targetBytes()/4 { // it has passed the gap
 		s.floor = 0

@@ -8,266 +8,134 @@ import (
 	"time"
 
 	"example.com/readcommitted/abortset"
-	"example.com/readcommitted/batchdecode"
 	"example.com/readcommitted/cmd/rcc/internal/leader"
 	"example.com/readcommitted/internal/broker"
 	"example.com/readcommitted/internal/markerwait"
 	"example.com/readcommitted/internal/pass"
 	"example.com/readcommitted/internal/stated"
+	"example.com/readcommitted/internal/txns"
 )
 
-// This file gives --last the consumer's verdicts, so that it counts the records that the consumer will return.
-//
-// The consumer's limits apply to whole responses, whose sizes the search cannot know. So near a limit, it leaves a
-// record uncounted. If the consumer returns that record after all, rcc prints too many records instead of too few.
-//
-// A position is a distance in bytes from the end of the search, and is negative below it.
+// --last must count the records that the consumer will return. So it passes each window to the consumer's wait, as if
+// a read began there. That wait reads on beyond the window, where the search has been before. The search therefore keeps
+// the batch headers of its responses, and downloads only what follows them.
 
-// markerLimit says how far the consumer reads for a transaction's marker.
-type markerLimit struct {
-	bytes int64
-	time  time.Duration // for all look-aheads of a partition together
-	// oneResponse is set if the consumer does not wait, and so may not even reach a marker within bytes.
-	oneResponse bool
+// lookupTimeout is as long as the consumer waits before a hold.
+const lookupTimeout = 30 * time.Second
+
+// replay decides the windows of one partition.
+type replay struct {
+	// responses cover the log from the window's start up to readTo. They have no records.
+	responses []markerwait.Response
+	readTo    int64
+	in        markerwait.Input
+	entries   []stated.Outcome
+	timeLeft  time.Duration // for all look-aheads together
+
+	// For the current window:
+	wait         *markerwait.Wait
+	decided, end int64
+	dropped      map[int64]bool // by a batch's last offset
+	used         int            // the leading responses that the wait has needed
+
+	// committed returns the outcome of a batch at which the consumer would be held.
+	committed func(*markerwait.Undecidable) bool
 }
 
-func (f *lastFinder) markerLimit() markerLimit {
+func (f *lastFinder) newReplay(ctx context.Context, p *leader.Partition, end int64) replay {
+	r := replay{readTo: end, in: markerwait.Input{Room: math.MaxInt32 / 4}, committed: f.outcomeFinder(ctx, p)}
+	r.entries = slices.DeleteFunc(slices.Clone(f.spec.stated), func(o stated.Outcome) bool { return o.Topic != p.Topic || o.Partition != p.Index })
+	switch f.spec.markerMode {
+	case limitedWait:
+		r.timeLeft = markerwait.MaxTime
+	case requireMarkers:
+		r.timeLeft = math.MaxInt64 / 2
+	case trustAbortedList:
+		r.in.HidesMarkers = true // then only a marker in the same response overrules the list
+	}
+	return r
+}
+
+func (f *lastFinder) newWait() *markerwait.Wait {
 	switch f.spec.markerMode {
 	case requireMarkers:
-		const none = math.MaxInt64 / 2
-		return markerLimit{bytes: none, time: none}
-	case trustAbortedList: // only a marker in the same response overrules the list
-		const defaultResponseBytes = 1 << 20
-		return markerLimit{bytes: int64(cmp.Or(f.leaders.MaxPartitionBytes, defaultResponseBytes)), oneResponse: true}
+		return new(markerwait.Wait)
+	case trustAbortedList:
+		return markerwait.NewLimited(0)
 	default:
-		return markerLimit{bytes: max(markerwait.MaxBytes, int64(f.app.Config.ReplicaFetchBytes)), time: markerwait.MaxTime}
+		return markerwait.NewLimited(cmp.Or(int(f.app.Config.ReplicaFetchBytes), abortset.DefaultReplicaFetchBytes))
 	}
 }
 
-// searchedBatch is a batch of a response, with the verdict of that response's list.
-type searchedBatch struct {
-	pass.Batch
-	txnRole
-	kept *pass.Kept // nil if it has no records
-}
-
-// txnRole is the part of a batch in a transaction.
-type txnRole struct {
-	kind       abortset.Kind
-	producer   int64
-	epoch      int16
-	entry      *stated.Outcome // the one that covers it, or nil
-	listed     bool
-	listedFrom int64 // the first offset of the list's transaction
-}
-
-// endsTxn includes a marker that compaction has emptied.
-func (r txnRole) endsTxn() bool {
-	return r.kind == abortset.Commit || r.kind == abortset.Abort || r.kind == abortset.EmptyControl
-}
-
-// scan returns the valid batches that reach an offset, and the error of the one after them.
-func (f *lastFinder) scan(p *leader.Partition, fetched *leader.Fetched, offset int64) (batches []searchedBatch, err error) {
-	// At read_uncommitted, the scan keeps the batches that a marker of a later response may commit.
-	result := new(pass.Scanner).Scan(pass.Options{Offset: offset, ReadUncommitted: true}, fetched.RecordBatches, nil)
-	var list []abortset.AbortedTransaction
-	firstOffsets := make(map[int64][]int64) // by producer
-	for _, a := range fetched.AbortedTransactions {
-		list = append(list, abortset.AbortedTransaction{ProducerID: a.ProducerID, FirstOffset: a.FirstOffset})
-		firstOffsets[a.ProducerID] = append(firstOffsets[a.ProducerID], a.FirstOffset)
+// begin takes a window whose read is complete, and decides as much of it as the responses allow.
+func (r *replay) begin(wait *markerwait.Wait, w *window, end int64) {
+	r.responses = slices.Concat(w.responses, r.responses)
+	for i := range w.responses {
+		r.readTo = max(r.readTo, w.responses[i].End())
 	}
-	for _, offsets := range firstOffsets {
-		slices.Sort(offsets)
-	}
-	var set abortset.Set
-	set.Reset(list)
+	r.wait = wait
+	r.decided = w.start
+	r.end = end
+	r.dropped = make(map[int64]bool)
+	r.used = 0
+	r.advance()
+}
 
-	for raw, next := fetched.RecordBatches, offset; next < result.Next; {
-		var b searchedBatch
-		b.Batch, raw, _ = batchdecode.NextUnchecked(raw) // the scan has validated it
-		b.producer = b.ProducerID()
-		b.epoch = b.ProducerEpoch()
-		if !f.spec.uncommitted {
-			if b.kind, err = pass.KindOf(b.Batch); err != nil {
-				return batches, err
+// pending reports whether a batch of the window waits for offsets from readTo on.
+func (r *replay) pending() bool { return r.decided < r.end && r.wait.Pending() }
+
+func (r *replay) advance() {
+	for r.decided < r.end {
+		offset := r.wait.FetchOffset(r.decided)
+		i := slices.IndexFunc(r.responses, func(response markerwait.Response) bool { return response.End() > offset })
+		if i < 0 {
+			return
+		}
+		r.used = max(r.used, i+1)
+		response := r.responses[i]
+		response.Verdicts = slices.Clone(response.Verdicts) // the next window needs those of the list
+		r.in.Position = r.decided
+		r.take(r.wait.Apply(r.decided, &r.in, &response, r.entries))
+	}
+}
+
+func (r *replay) take(res markerwait.Result) {
+	r.decided = res.Next
+	for _, d := range res.Decided {
+		for i, verdict := range d.Verdicts {
+			if verdict == abortset.Drop {
+				r.dropped[d.Headers[i].LastOffset] = true
 			}
 		}
-		b.listed = set.Judge(abortset.Batch{BaseOffset: b.BaseOffset(), LastOffset: b.LastOffset(), ProducerID: b.producer, Kind: b.kind}) == abortset.Drop
-		if b.listed {
-			i, _ := slices.BinarySearch(firstOffsets[b.producer], b.LastOffset()+1)
-			b.listedFrom = firstOffsets[b.producer][i-1]
+	}
+	if u := res.Undecidable; u != nil {
+		committed := u.BaseOffset >= r.end || r.committed(u) // a batch after the window is not worth a lookup
+		r.entries = append(r.entries, stated.Outcome{First: u.BaseOffset, Last: max(u.LastOffset, u.Last), ProducerID: u.ProducerID, Committed: committed})
+	}
+}
+
+// finish lets the lists decide the rest of the window, because no more of the log can be read.
+func (r *replay) finish() {
+	for r.pending() {
+		r.wait.GiveUp(r.decided)
+		r.take(r.wait.Settle(r.decided, &r.in.Conditions, r.entries))
+		r.advance()
+	}
+
+	// The next window probably needs what this one has needed, or what is within the limit of its wait.
+	size := 0
+	for i := range r.responses {
+		if i >= r.used && size > markerwait.MaxBytes {
+			r.responses = slices.Delete(r.responses, i, len(r.responses))
+			r.readTo = r.responses[i-1].End()
+			return
 		}
-		b.entry = f.entryFor(p, b.Batch)
-		if len(result.Kept) > 0 && result.Kept[0].Last == b.LastOffset() {
-			b.kept = &result.Kept[0]
-			result.Kept = result.Kept[1:]
-		}
-		if b.LastOffset() >= offset {
-			batches = append(batches, b)
-			next = b.LastOffset() + 1
-		}
-	}
-	return batches, result.Err
-}
-
-// txnOutcomes holds what the offsets from backwardSearch.hi on show of each producer's transaction below them.
-type txnOutcomes struct {
-	limit markerLimit
-	// markersOnly is set if no list decides. The consumer waits or stops where a marker cannot, so such records count.
-	markersOnly bool
-
-	// find returns the outcome of a transaction whose marker was never written. It is nil if the consumer looks for none.
-	find func(offsetRun) (committed, found bool)
-
-	gaps       int                 // the offset gaps so far, each of which may have had any producer's marker
-	markers    map[int64]marker    // the producer's next
-	data       map[int64]laterData // its next, unless its marker comes first
-	listedFrom map[int64]int64     // one list counts for the whole transaction, because the others may omit it
-
-	// The look-ahead continues at this offset and position, unless it has ended for good.
-	next, position int64
-	ended          bool
-}
-
-type marker struct {
-	kind     abortset.Kind
-	position int64
-	gaps     int // txnOutcomes.gaps there
-}
-
-type laterData struct {
-	epoch int16
-	gaps  int
-	// unmarked is set if data of another epoch follows it before any marker.
-	unmarked bool
-}
-
-func (f *lastFinder) newOutcomes(ctx context.Context, p *leader.Partition, end int64) txnOutcomes {
-	return txnOutcomes{
-		limit: f.markerLimit(), markersOnly: f.spec.markerMode == requireMarkers, find: f.outcomeFinder(ctx, p),
-		markers: make(map[int64]marker), data: make(map[int64]laterData), listedFrom: make(map[int64]int64), next: end,
+		size += r.responses[i].Size()
 	}
 }
 
-// prepend applies the run before all that it has seen, and reports whether the consumer returns its records.
-func (o *txnOutcomes) prepend(run offsetRun) (returned bool) {
-	switch {
-	case run.gap && !o.markersOnly:
-		o.gaps++
-		o.ended = true
-		return false
-	case run.endsTxn():
-		o.markers[run.producer] = marker{run.kind, run.position, o.gaps}
-		delete(o.data, run.producer)
-		delete(o.listedFrom, run.producer)
-		return false
-	case !run.needsMarker():
-		return !run.listed
-	case run.listed:
-		o.listedFrom[run.producer] = run.listedFrom
-	}
-
-	later, follows := o.data[run.producer]
-	if !follows {
-		later = laterData{epoch: run.epoch, gaps: o.gaps}
-	}
-	later.unmarked = later.unmarked || later.epoch != run.epoch
-	later.epoch = run.epoch
-	o.data[run.producer] = later
-	if run.entry != nil && (later.unmarked || !o.markerDecides(run)) {
-		return run.entry.Committed
-	}
-	if run.entry != nil && !run.entry.Committed && o.limit.oneResponse { // the marker may be in the consumer's next response
-		return false
-	}
-	if later.unmarked && later.gaps == o.gaps && o.find != nil {
-		if committed, found := o.find(run); found {
-			return committed
-		}
-	}
-
-	switch m := o.markers[run.producer]; {
-	case m.gaps != o.gaps: // it may be of another transaction
-		return o.markersOnly || !o.listed(run)
-	case m.kind == abortset.Abort:
-		// However far it is: from a start inside this transaction, the consumer may reach it, and print nothing.
-		return false
-	case m.kind == abortset.Commit && m.position-run.position <= o.limit.bytes:
-		return true
-	default:
-		return o.markersOnly || !o.listed(run)
-	}
-}
-
-// markerDecides reports whether the consumer goes by the producer's next marker, even if an entry covers the run.
-func (o *txnOutcomes) markerDecides(run offsetRun) bool {
-	m := o.markers[run.producer]
-	reached := (m.kind == abortset.Commit || m.kind == abortset.Abort) && m.position-run.position <= o.limit.bytes
-	return reached && (m.gaps == o.gaps || o.listed(run) == (m.kind == abortset.Abort))
-}
-
-func (o *txnOutcomes) listed(run offsetRun) bool {
-	from, named := o.listedFrom[run.producer]
-	return run.listed || (named && from < run.first+run.count)
-}
-
-// append applies the batches of a response that are new to the look-ahead.
-func (o *txnOutcomes) append(batches []searchedBatch) {
-	for _, b := range batches {
-		o.ended = o.ended || (b.BaseOffset() > o.next && !o.markersOnly)
-		if o.ended || b.LastOffset() < o.next {
-			continue
-		}
-		_, marked := o.markers[b.producer]
-		switch {
-		case marked:
-		case b.endsTxn():
-			o.markers[b.producer] = marker{b.kind, o.position, o.gaps}
-		case b.kind == abortset.Transactional:
-			o.appendData(b.txnRole)
-		}
-		o.next = b.LastOffset() + 1
-		o.position += int64(len(b.Bytes()))
-	}
-}
-
-func (o *txnOutcomes) appendData(b txnRole) {
-	if _, named := o.listedFrom[b.producer]; b.listed && !named {
-		o.listedFrom[b.producer] = b.listedFrom
-	}
-	first, follows := o.data[b.producer]
-	if !follows {
-		first = laterData{epoch: b.epoch, gaps: o.gaps}
-	}
-	first.unmarked = first.unmarked || first.epoch != b.epoch
-	o.data[b.producer] = first
-}
-
-// openRuns returns each producer's last run of a window, if the window does not show how its transaction ends.
-func (o *txnOutcomes) openRuns(runs []offsetRun) (open []offsetRun) {
-	seen := make(map[int64]bool)
-	for _, run := range slices.Backward(runs) {
-		if run.gap && !o.markersOnly {
-			break
-		}
-		if run.needsMarker() && !seen[run.producer] {
-			open = append(open, run)
-		}
-		seen[run.producer] = seen[run.producer] || run.needsMarker() || run.endsTxn()
-	}
-	return open
-}
-
-// awaits reports whether the consumer would read beyond the look-ahead for the marker of any of the runs.
-func (o *txnOutcomes) awaits(open []offsetRun) bool {
-	return !o.ended && o.limit.time > 0 && slices.ContainsFunc(open, func(run offsetRun) bool {
-		_, marked := o.markers[run.producer]
-		return !marked && o.position-run.position <= o.limit.bytes
-	})
-}
-
-// lookAhead finds the outcomes of the windows' transactions that end after the search's end. Like the consumer, it
-// reads at read_committed first, because only those responses have lists.
+// lookAhead reads on for the windows that wait. Like the consumer, it reads at read_committed first, because only
+// those responses have lists.
 func (f *lastFinder) lookAhead(ctx context.Context, searches []*backwardSearch) {
 	for _, isolation := range []int8{broker.ReadCommitted, broker.ReadUncommitted} {
 		var cursors []*leader.Cursor
@@ -277,7 +145,7 @@ func (f *lastFinder) lookAhead(ctx context.Context, searches []*backwardSearch) 
 			if cur := s.beginLookAhead(ctx, isolation); cur != nil {
 				cursors = append(cursors, cur)
 				readers = append(readers, s)
-				timeout = max(timeout, s.outcomes.limit.time)
+				timeout = max(timeout, s.replay.timeLeft)
 			}
 		}
 
@@ -285,34 +153,40 @@ func (f *lastFinder) lookAhead(ctx context.Context, searches []*backwardSearch) 
 		f.leaders.Read(readCtx, isolation, cursors)
 		cancel()
 		for i, s := range readers {
-			s.endLookAhead(cursors[i])
+			if f.spec.markerMode == requireMarkers {
+				s.partition.Err = cursors[i].Err
+			} else if cursors[i].Err != nil { // the lists decide, also in the later windows, which would only wait again
+				s.replay.timeLeft = 0
+			}
 		}
 	}
 }
 
-// beginLookAhead returns a read that ends once no run of the window awaits a marker, or nil if none is needed.
+// beginLookAhead returns a read that ends with the wait, or nil if none is needed.
 func (s *backwardSearch) beginLookAhead(ctx context.Context, isolation int8) *leader.Cursor {
-	o, end := &s.outcomes, s.highWatermark
+	r, f := &s.replay, s.finder
+	end := r.in.HighWatermark
 	if isolation == broker.ReadCommitted {
-		end = s.lastStable
+		end = r.in.LastStableOffset
 	}
-	if s.window.abandoned || s.partition.Err != nil || o.next >= end {
-		return nil
-	}
-	open := o.openRuns(s.window.records)
-	if !o.awaits(open) || (!o.markersOnly && !s.finder.keepsMarkers(ctx, s.partition.Leader)) {
+	reads := func() bool { return r.pending() && r.timeLeft > 0 }
+	if !reads() || s.partition.Err != nil || r.readTo >= end || (r.wait.Limited() && !f.keepsMarkers(ctx, s.partition.Leader)) {
 		return nil
 	}
 
 	// The copy keeps a failure from ending the search.
-	cur := &leader.Cursor{Partition: new(*s.partition), Next: o.next, End: end, Size: minWindowBytes}
-	deadline := time.Now().Add(o.limit.time)
+	cur := &leader.Cursor{Partition: new(*s.partition), Next: r.readTo, End: end, Size: minWindowBytes}
+	deadline := time.Now().Add(r.timeLeft)
 	cur.Consume = func(fetched *leader.Fetched) error {
-		batches, err := s.finder.scan(s.partition, fetched, cur.Next)
-		o.append(batches)
-		o.limit.time = time.Until(deadline)
-		cur.Next = o.next
-		if !o.awaits(open) {
+		response, err := pass.Headers(cur.Next, fetched.RecordBatches, fetched.AbortedTransactions)
+		if len(response.Headers) > 0 {
+			r.responses = append(r.responses, response)
+			r.readTo = response.End()
+			r.advance()
+		}
+		r.timeLeft = time.Until(deadline)
+		cur.Next = r.readTo
+		if !reads() {
 			cur.End = cur.Next
 			return nil
 		}
@@ -320,14 +194,6 @@ func (s *backwardSearch) beginLookAhead(ctx context.Context, isolation int8) *le
 		return err
 	}
 	return cur
-}
-
-func (s *backwardSearch) endLookAhead(cur *leader.Cursor) {
-	if s.outcomes.markersOnly {
-		s.partition.Err = cur.Err
-	} else if cur.Err != nil { // the lists decide, also in the later windows, which would only wait again
-		s.outcomes.ended = true
-	}
 }
 
 // keepsMarkers asks each broker once. Like the consumer, it takes one that does not respond for Apache Kafka.
@@ -344,4 +210,24 @@ func (f *lastFinder) keepsMarkers(ctx context.Context, node int32) bool {
 	}
 	f.keepingMarkers[node] = err != nil || broker.KeepsMarkers(resp)
 	return f.keepingMarkers[node]
+}
+
+// outcomeFinder returns replay.committed. Without a proof the records count, and the consumer reports its hold there.
+// The process keeps each result, so the consumer does not read the history again.
+func (f *lastFinder) outcomeFinder(ctx context.Context, p *leader.Partition) func(*markerwait.Undecidable) bool {
+	results := make(map[txns.Unmarked]bool)
+	return func(batch *markerwait.Undecidable) bool {
+		if !batch.NeverWritten {
+			return true
+		}
+		u := txns.Unmarked{TopicPartition: txns.TopicPartition{Topic: p.Topic, Partition: p.Index}, ProducerID: batch.ProducerID, ProducerEpoch: batch.ProducerEpoch}
+		if _, known := results[u]; !known {
+			ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
+			defer cancel()
+			inspector := txns.Inspector{Client: f.leaders.Kgo, RequestTimeout: f.app.Config.RequestTimeout}
+			result, err := inspector.Outcome(ctx, u, batch.BaseOffset)
+			results[u] = err != nil || result.Doubt != "" || result.Committed
+		}
+		return results[u]
+	}
 }
