@@ -14,21 +14,21 @@ import (
 	"example.com/readcommitted/rcconsumer/internal/partition"
 )
 
-// While the application is busy, a fetcher holds back its requests for new records; see
+// While the application is busy, a fetcher defers its requests for new records; see
 // fetchsched.HandlerBusy. A loop that reads to the end must not stop early, and may call
 // Position.CaughtUp only once after a partition's last record:
 //
-//   - A request is held back too briefly to outdate the end offsets, unless the application ignores
+//   - A request is deferred too briefly to outdate the end offsets, unless the application ignores
 //     positions. fetch_left_out.go keeps them current for the partitions that requests leave out.
-//   - A poll that follows a getter awaits held requests and outdated end offsets before it empties the buffer.
+//   - A poll that follows a getter awaits deferred requests and outdated end offsets before it empties the buffer.
 //   - If an end offset is outdated all the same, CaughtUp returns false. Its refresh then ends a waiting
 //     poll, because no further record may come.
 
-// pacing holds the application's state, on which the fetchers' holds depend. A getter is a method that
+// pacing holds the application's state, on which the deferrals of requests depend. A getter is a method that
 // returns positions, such as Consumer.Position. It is safe for concurrent use.
 type pacing struct {
 	stableWaits atomic.Int32   // calls of WaitStable in progress
-	demand      notify.Waiters // the fetchers that hold back
+	demand      notify.Waiters // the fetchers that defer a request
 
 	use       atomic.Int32 // positionsUndecided, positionsIgnored or positionsRead
 	firstRead sync.Once    // the transition to positionsRead
@@ -46,12 +46,12 @@ type pacing struct {
 	refreshWanted, refreshArrived atomic.Bool
 }
 
-// The states of pacing.use, which decide how long a fetcher may hold back a request. No transition goes back.
+// The states of pacing.use, which decide how long a fetcher may defer a request. No transition goes back.
 const (
 	// positionsUndecided is the initial state. Holds are brief, because CaughtUp may follow the first records.
 	// A getter leads to positionsRead. Without one, the poll after those records leads to positionsIgnored.
 	positionsUndecided = iota
-	// positionsIgnored allows long holds, which save requests but let the end offsets fall behind. A getter
+	// positionsIgnored allows long deferrals, which save requests but let the end offsets fall behind. A getter
 	// marks them as outdated, and leads to positionsRead.
 	positionsIgnored
 	// positionsRead is final. Holds are brief, so the end offsets stay current.
@@ -60,8 +60,8 @@ const (
 
 func (pc *pacing) ignoresPositions() bool { return pc.use.Load() == positionsIgnored }
 
-// holdsMayBeLong reports whether a held request may have left end offsets behind, and no getter has marked them as outdated.
-func (pc *pacing) holdsMayBeLong() bool {
+// deferralsMayBeLong reports whether a deferred request may have left end offsets behind, and no getter has marked them as outdated.
+func (pc *pacing) deferralsMayBeLong() bool {
 	use := pc.use.Load()
 	if use == positionsRead {
 		pc.firstRead.Do(func() {}) // waits for a first getter that is still marking them
@@ -95,24 +95,24 @@ func (c *Consumer) recordPositionRead() {
 		// Holds were long until now. CaughtUp would be true for an old end offset, and a loop would stop before
 		// the end.
 		if c.pacing.use.Swap(positionsRead) == positionsIgnored {
-			c.outdateHeld(c.allPartitions())
+			c.outdateDeferred(c.allPartitions())
 		}
 	})
 }
 
-// outdateHeld outdates the partitions whose request was held back, and has it sent.
-func (c *Consumer) outdateHeld(partitions []*partition.State) {
+// outdateDeferred outdates the partitions whose request was deferred, and has it sent.
+func (c *Consumer) outdateDeferred(partitions []*partition.State) {
 	for _, p := range partitions {
-		p.OutdateIfHeld()
+		p.OutdateIfDeferred()
 	}
 	c.pacing.demand.Signal()
 }
 
-func (c *Consumer) anyHeld() bool {
+func (c *Consumer) anyDeferred() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, f := range c.fetchers {
-		if f.Held() {
+		if f.Deferred() {
 			return true
 		}
 	}
@@ -148,8 +148,8 @@ func (c *Consumer) endsRefreshed() {
 
 // pacer holds one fetcher's state of pacing.
 type pacer struct {
-	c    *Consumer
-	held atomic.Bool // a request was held back, and there was no response since
+	c        *Consumer
+	deferred atomic.Bool // a request was deferred, and there was no response since
 
 	// latest is the last response with records, unless its request had a backlog or a poll has
 	// reached it. It is used only by the fetcher's goroutine.
@@ -177,14 +177,14 @@ func (pr *pacer) busy() bool {
 	return pr.latest != nil && !c.cfg.returnOnProgress && c.pacing.stableWaits.Load() == 0 && !c.budget.InDemand()
 }
 
-// hold records that a request is held back, and signals wake once that must end. A poll that
+// deferRequest records that a request is deferred, and signals wake once that must end. A poll that
 // reaches the latest response does so by itself.
-func (pr *pacer) hold(wake chan<- struct{}, brief bool) {
-	pr.held.Store(true)
+func (pr *pacer) deferRequest(wake chan<- struct{}, brief bool) {
+	pr.deferred.Store(true)
 	pr.c.pacing.demand.Add(wake)
 
 	// A poll or the first getter may have signalled between the fetcher's decision and Add. The fetcher would miss
-	// that, and sleep through the whole hold.
+	// that, and sleep through the whole deferral.
 	if !pr.busy() || (!brief && !pr.c.pacing.ignoresPositions()) {
 		notify.Signal(wake)
 	}
@@ -202,11 +202,11 @@ func (c *Consumer) mayAwaitEnds(ctx context.Context) bool {
 	return !ok || time.Until(deadline) >= partition.MaxEndsAge+c.monitor.RoundTrip()
 }
 
-// releaseHeld makes awaitEnds wait for the held requests, if a poll for that many records may empty the buffer.
-func (c *Consumer) releaseHeld(ctx context.Context, records int64) {
-	if c.mayAwaitEnds(ctx) && c.anyHeld() && c.BufferedFetchRecords() <= records {
+// releaseDeferred makes awaitEnds wait for the deferred requests, if a poll for that many records may empty the buffer.
+func (c *Consumer) releaseDeferred(ctx context.Context, records int64) {
+	if c.mayAwaitEnds(ctx) && c.anyDeferred() && c.BufferedFetchRecords() <= records {
 		// The response covers the other partitions too, for which another goroutine may call CaughtUp meanwhile.
-		c.outdateHeld(slices.DeleteFunc(c.allPartitions(), func(p *partition.State) bool { return !p.Pollable() }))
+		c.outdateDeferred(slices.DeleteFunc(c.allPartitions(), func(p *partition.State) bool { return !p.Pollable() }))
 	}
 }
 

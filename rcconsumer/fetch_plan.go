@@ -46,7 +46,7 @@ func (f *fetcher) planActive(snap *fetchsched.Snapshot, scope fetchsched.Scope) 
 }
 
 // longestWaits returns the stalled partitions, with the longest wait first. In the fetch order, one whose
-// marker has just come could precede those that have had no turn.
+// marker has just come could precede those that have had no request.
 func longestWaits(parts []*partition.State) (waiting []*partition.State) {
 	since := make(map[*partition.State]time.Time)
 	for _, p := range parts {

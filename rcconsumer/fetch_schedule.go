@@ -36,7 +36,7 @@ func (f *fetcher) snapshot(now time.Time) fetchsched.Snapshot {
 		Polls:          c.activity.count(),
 		PolledAt:       c.activity.lastPoll(now),
 		Busy:           f.pacer.busy(),
-		Held:           f.Held(),
+		Deferred:       f.Deferred(),
 		ReadsPositions: !c.pacing.ignoresPositions(),
 	}
 	if snap.Buffer.AnyPaused && snap.BufferFull() != "" { // this visits every partition

@@ -118,8 +118,8 @@ func (f *fetcher) Remove(p *partition.State) {
 	f.mu.Unlock()
 }
 
-// Held implements partition.Fetcher.
-func (f *fetcher) Held() bool { return f.pacer.held.Load() }
+// Deferred implements partition.Fetcher.
+func (f *fetcher) Deferred() bool { return f.pacer.deferred.Load() }
 
 // Failing implements aheadfetch.Fetcher and partition.Fetcher.
 func (f *fetcher) Failing() bool { return f.failures.Load().Active() }
@@ -236,9 +236,9 @@ func (f *fetcher) step(ctx context.Context) fetchsched.Wait {
 		f.unreserve(lease)
 		switch wait.Until {
 		case fetchsched.UntilDemand:
-			f.pacer.hold(f.wake, snap.ReadsPositions)
+			f.pacer.deferRequest(f.wake, snap.ReadsPositions)
 		case fetchsched.UntilPartition:
-			f.pacer.held.Store(false)
+			f.pacer.deferred.Store(false)
 		default:
 		}
 		return wait
@@ -394,7 +394,7 @@ func (f *fetcher) receive(r *fetchplan.Response, result *fetchsched.Result) erro
 		f.pacer.received(r.Info.Lease, r.Plan.HasBacklog())
 	}
 	if (r.ThrottleMillis == 0 || r.Info.TotalBytes > 0) && !r.Plan.Dedicated() { // otherwise it says nothing about the other partitions
-		f.pacer.held.Store(false)
+		f.pacer.deferred.Store(false)
 	}
 	result.Bytes = int64(r.Info.TotalBytes)
 	result.QuotaPause = f.ahead.Observe(r, samples, result.EndedAt.Sub(result.SentAt))
@@ -425,7 +425,7 @@ func (f *fetcher) countBuffered(l *fetchbuf.Lease, scope fetchsched.Scope) {
 	buffered.bytes.Add(size)
 	buffered.unpolledBytes.Add(size)
 	l.OnPolled = func() {
-		if buffered.unpolledBytes.Add(-size)+size >= fetchsched.MinFullBytes || f.Held() {
+		if buffered.unpolledBytes.Add(-size)+size >= fetchsched.MinFullBytes || f.Deferred() {
 			f.Wakeup()
 		}
 	}

@@ -180,7 +180,7 @@ func (c *Consumer) askPoolLocked(grants []waitroom.Grant, r waitroom.Request, po
 	t := &c.markerTurns
 	first := -1
 	for i, claim := range t.claims {
-		r.Held += claim.Held
+		r.Waiting += claim.Waiting
 		if first < 0 && claim.Demand == waitroom.Turn && grants[i].Turn {
 			first = i
 		}
@@ -192,7 +192,7 @@ func (c *Consumer) askPoolLocked(grants []waitroom.Grant, r waitroom.Request, po
 		return true
 	}
 
-	r.Held = max(0, r.Held-fetchbuf.OwnUndecidedBytes)
+	r.Waiting = max(0, r.Waiting-fetchbuf.OwnUndecidedBytes)
 	r.Cramped = grants[first].Skims && pooled < t.claims[first].Step
 	r.Released = c.cfg.waitPool.Released()
 	r.RoundTrip = c.monitor.RoundTrip()

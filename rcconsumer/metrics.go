@@ -61,12 +61,12 @@ type TopicTotals struct {
 func (c *Consumer) Metrics() Metrics {
 	m := Metrics{LastDelivery: c.activity.lastDelivery()}
 	m.LossEvents, m.ClusterID = c.report.losses.snapshot()
-	holdsOutdate := c.pacing.holdsMayBeLong()
+	deferralsOutdate := c.pacing.deferralsMayBeLong()
 	open := c.ctx.Err() == nil
 	for _, p := range c.allPartitions() {
 		p.FlushTotals()
 		if s := p.Snapshot(); open && !s.Revoked && !s.Closed {
-			s.EndsOutdated = s.EndsOutdated || (holdsOutdate && s.FetchHeld)
+			s.EndsOutdated = s.EndsOutdated || (deferralsOutdate && s.FetchDeferred)
 			m.Partitions = append(m.Partitions, c.metricsOf(p, &s, time.Now()))
 		}
 	}
@@ -82,8 +82,8 @@ func (c *Consumer) Metrics() Metrics {
 func (c *Consumer) metricsOf(p *partition.State, s *partition.Snapshot, now time.Time) PartitionMetrics {
 	m := PartitionMetrics{PartitionLag: c.lagOf(p, s, now)}
 	m.scrapedFrom = c
-	if !s.HeldSince.IsZero() {
-		m.HeldBackFor = now.Sub(s.HeldSince)
+	if !s.HeldBackSince.IsZero() {
+		m.HeldBackFor = now.Sub(s.HeldBackSince)
 	}
 	return m
 }

@@ -18,7 +18,7 @@ import (
 // errors, and errors that are not tied to an offset.
 type pollQueue struct {
 	mu         sync.Mutex
-	turns      partition.TurnOrder
+	visits     partition.VisitOrder
 	injected   []kgo.Fetch
 	due        dueErrors
 	groupErrs  kgo.Fetches        // from kgo; empty under kgo.BlockRebalanceOnPoll
@@ -30,7 +30,7 @@ type pollQueue struct {
 
 // dueErrors are the errors that the next poll returns before any record.
 type dueErrors struct {
-	partitions []*partition.State // each is also in turns
+	partitions []*partition.State // each is also in visits
 	injected   bool
 }
 
@@ -42,7 +42,7 @@ func (q *pollQueue) notify(p *partition.State, ready, live, moved bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.moved = q.moved || moved
-	added := ready && q.turns.Add(p, live)
+	added := ready && q.visits.Add(p, live)
 	if added || moved {
 		q.changed.Broadcast()
 	}
@@ -53,7 +53,7 @@ func (q *pollQueue) addAll(ready []*partition.State) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	for _, p := range ready {
-		if q.turns.Add(p, false) {
+		if q.visits.Add(p, false) {
 			q.changed.Broadcast()
 		}
 	}
@@ -123,7 +123,7 @@ func (c *Consumer) PollFetches(ctx context.Context) kgo.Fetches { return c.PollR
 //
 // Each partition with buffered records gets at least half of an equal share, by
 // records or by bytes. New records of caught-up partitions come before a backlog.
-// If they alone exceed the application's capacity, they take turns with the
+// If they alone exceed the application's capacity, they alternate with the
 // backlogs, and together get at least half. With kgo.MaxConcurrentFetches, they may
 // wait behind the backlog as in kgo.
 //
@@ -160,7 +160,7 @@ func (c *Consumer) PollRecords(ctx context.Context, maxRecords int) kgo.Fetches 
 	needsCurrentEnds := c.pacing.expectsPositionRead()
 	limit := int64(c.cfg.pollLimit(maxRecords).Records)
 	if needsCurrentEnds {
-		c.releaseHeld(ctx, limit) // or the loop could end before the records that a held request would bring
+		c.releaseDeferred(ctx, limit) // or the loop could end before the records that a deferred request would bring
 	}
 
 	var fetches kgo.Fetches
@@ -264,7 +264,7 @@ func (c *Consumer) awaitChange(ctx context.Context, changed <-chan struct{}) err
 func (q *pollQueue) remove(p *partition.State) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	q.turns.Remove(p)
+	q.visits.Remove(p)
 }
 
 // dropErrors removes the queued errors of the matching partitions.
@@ -292,8 +292,8 @@ func (q *pollQueue) finishTake(polled []polledPartition, inGroup bool) {
 	for i := range polled {
 		out := &polled[i]
 
-		// The turn took the partition out of the queue. If its buffer is full, no response would queue it again.
-		if out.More && q.turns.Requeue(out.p, out.live) {
+		// The visit took the partition out of the queue. If its buffer is full, no response would queue it again.
+		if out.More && q.visits.Requeue(out.p, out.live) {
 			q.changed.Broadcast()
 		}
 		if out.More && out.MidChunk && !out.live {
@@ -326,19 +326,19 @@ func (q *pollQueue) takeDue() (failed []*partition.State, injected []kgo.Fetch) 
 func (q *pollQueue) next(ceiling int64) (p *partition.State, live bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	return q.turns.Next(ceiling)
+	return q.visits.Next(ceiling)
 }
 
 func (q *pollQueue) nextLive() *partition.State {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	return q.turns.NextLive()
+	return q.visits.NextLive()
 }
 
-func (q *pollQueue) charge(p *partition.State, live bool, cost int64, full partition.FullTurn) (total int64) {
+func (q *pollQueue) charge(p *partition.State, live bool, cost int64, full partition.FullVisit) (total int64) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	return q.turns.Charge(p, live, cost, full)
+	return q.visits.Charge(p, live, cost, full)
 }
 
 // takeMidChunk returns the partition inside whose chunk the latest poll ended, or nil.
@@ -453,14 +453,14 @@ func (c *Consumer) groupErrorTimer() <-chan time.Time {
 }
 
 // gated calls take, and synchronizes it with rebalances. In a group, it does nothing unless a
-// partition is queued, or the caller is in the middle of a turn.
-func (c *Consumer) gated(midTurn bool, take func() (delivered bool)) {
+// partition is queued, or the caller is in the middle of a visit.
+func (c *Consumer) gated(midVisit bool, take func() (delivered bool)) {
 	if c.group == nil {
 		take()
 		return
 	}
 
-	if !midTurn && c.pollQueue.empty() {
+	if !midVisit && c.pollQueue.empty() {
 		return
 	}
 
@@ -476,7 +476,7 @@ func (c *Consumer) gated(midTurn bool, take func() (delivered bool)) {
 func (q *pollQueue) empty() bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	return q.turns.Empty() && len(q.injected) == 0
+	return q.visits.Empty() && len(q.injected) == 0
 }
 
 // addProcessing records that a poll is returning records of a group partition.

@@ -10,7 +10,7 @@ import (
 
 // A program that polls for one record at a time would spend most of its time on the locks of a whole poll.
 // But most such polls only continue the batch in which the previous one has ended. They decode nothing, free
-// nothing and pass no turn, so they can skip those steps. The result is that of a whole poll.
+// nothing and pass no visit, so they can skip those steps. The result is that of a whole poll.
 
 // continueBatch returns the result of such a poll, or nil if a whole one is needed.
 func (c *Consumer) continueBatch(maxRecords int) kgo.Fetches {
@@ -29,11 +29,11 @@ func (c *Consumer) continueBatch(maxRecords int) kgo.Fetches {
 		return nil
 	}
 
-	// The rest is the accounting of a whole poll, on which prefetching and the order of turns depend.
+	// The rest is the accounting of a whole poll, on which prefetching and the order of visits depend.
 	limit := c.cfg.pollLimit(maxRecords)
 	c.budget.ExpectPoll(limit)
 	c.activity.countTake()
-	c.pollQueue.continued(out.p, maxRecords, partition.FullTurnOf(limit), c.group != nil)
+	c.pollQueue.continued(out.p, maxRecords, partition.FullVisitOf(limit), c.group != nil)
 	takeFlag(&c.pacing.refreshArrived)
 
 	// Concurrent polls would overwrite each other's result.
@@ -70,17 +70,17 @@ func (q *pollQueue) onlyMidChunk() *partition.State {
 	// Only a whole poll makes the records of other partitions eligible for auto-commit, and returns live records
 	// and errors. They would all wait for the end of the batch.
 	othersProcessing := len(q.processing) > 1 || (len(q.processing) == 1 && q.processing[0] != q.midChunk)
-	if othersProcessing || q.turns.HasLive() || len(q.injected)+len(q.groupErrs)+len(q.due.partitions) > 0 {
+	if othersProcessing || q.visits.HasLive() || len(q.injected)+len(q.groupErrs)+len(q.due.partitions) > 0 {
 		return nil
 	}
 	return q.midChunk
 }
 
 // continued records a poll that has returned records of p, and has left it inside its chunk.
-func (q *pollQueue) continued(p *partition.State, records int, full partition.FullTurn, inGroup bool) {
+func (q *pollQueue) continued(p *partition.State, records int, full partition.FullVisit, inGroup bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	q.turns.Charge(p, false, int64(records), full)
+	q.visits.Charge(p, false, int64(records), full)
 	q.moved = false
 	if inGroup && !slices.Contains(q.processing, p) {
 		q.processing = append(q.processing, p)

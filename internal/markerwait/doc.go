@@ -26,7 +26,7 @@
 //
 // # What ends a wait
 //
-//	event                                     limited wait             wait without a limit
+//	event                                     finite limit             infinite limit
 //	the producer's next marker                the marker decides       the same
 //	MaxBytes, MaxTime, or an unusable batch   the lists decide         it goes on
 //	the end of the log, without the marker    as above, and a warning  it goes on; see Missing

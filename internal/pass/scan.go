@@ -46,13 +46,13 @@ type Options struct {
 	Audit   *abortset.Audit // if not nil, checks markers against earlier responses
 	Aborted bool            // collect the aborted batches in Result.Aborted
 
-	Stated      []stated.Outcome // those of the partition; not with Hold
+	Stated      []stated.Outcome // those of the partition; not with Withhold
 	StatedAudit *StatedAudit     // if not nil, checks them against later markers
 
-	Hold      Hold      // ignored with ReadUncommitted
+	Withhold  Withhold  // ignored with ReadUncommitted
 	Undecided Undecided // that of the previous Result
 
-	// Wait, unless it is nil, decides in place of the list and Hold. The response was fetched at its FetchOffset.
+	// Wait, unless it is nil, decides in place of the list and Withhold. The response was fetched at its FetchOffset.
 	Wait  *markerwait.Wait
 	Input markerwait.Input
 	// Memory is that of the response, if it is reusable. Wait then reuses that of its copies too, and Result.Kept is
@@ -288,12 +288,12 @@ func (s *scratch) scan(o Options, records []byte, list []kmsg.FetchResponseTopic
 	s.markStated(&o)
 	verdicts, anomalies := s.verdicts(&o, list)
 	first, end := s.firstFrom(o.Offset), len(s.headers)
-	if o.Hold != (Hold{}) && !o.ReadUncommitted {
+	if o.Withhold != (Withhold{}) && !o.ReadUncommitted {
 		truncated := len(records) - s.sizeOf(undecided, end)
 		if res.Err != nil { // the bytes after a corrupt batch prove nothing, and must not make a verdict certain
 			truncated = 0
 		}
-		end, res.Undecided = s.holdBack(&o, first, verdicts, truncated, res.Err != nil)
+		end, res.Undecided = s.withhold(&o, first, verdicts, truncated, res.Err != nil)
 	}
 	if s.continuesSearch {
 		// One header without bytes stands for the undecided batches. Advancing past it would lose their records, so the

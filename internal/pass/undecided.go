@@ -20,8 +20,8 @@ import (
 //
 // It is for readers that keep no batches and need few verdicts. The consumer has a markerwait.Wait instead.
 
-// Hold makes a scan hold back such a transaction. The zero value holds nothing back.
-type Hold struct {
+// Withhold makes a scan hold back such a transaction. The zero value holds nothing back.
+type Withhold struct {
 	// Below is the offset below which another response is certain to follow. The list decides a
 	// response that reaches it.
 	Below int64
@@ -109,14 +109,14 @@ func bytesBelow(records []byte, offset int64) int {
 
 // doubtBefore returns the doubt after the batches from index first up to end.
 func (s *scratch) doubtBefore(o *Options, first, end int) abortset.Doubt {
-	doubt := abortset.Doubt{ReplicaFetchBytes: o.Hold.ReplicaFetchBytes}
-	if o.Hold.FullSize {
+	doubt := abortset.Doubt{ReplicaFetchBytes: o.Withhold.ReplicaFetchBytes}
+	if o.Withhold.FullSize {
 		doubt.Dismiss()
 	}
 
 	// Continue with the doubt of an earlier scan, or each response would be searched like the first. That is valid only
 	// where that scan ended: any offsets in between may have had an abort marker, which begins a new doubt.
-	if m := o.Hold.Outcomes; m != nil && m.doubtAt > 0 && m.doubtAt >= o.Offset {
+	if m := o.Withhold.Outcomes; m != nil && m.doubtAt > 0 && m.doubtAt >= o.Offset {
 		i := s.firstFrom(m.doubtAt)
 		endedInResponse := first < i && i <= end && s.headers[i-1].LastOffset+1 == m.doubtAt
 		if m.doubtAt == o.Offset || endedInResponse {
@@ -132,10 +132,10 @@ func (s *scratch) doubtBefore(o *Options, first, end int) abortset.Doubt {
 	return doubt
 }
 
-// holdBack returns the index of the first undecided batch, and the state for the next scan. The batches
+// withhold returns the index of the first undecided batch, and the state for the next scan. The batches
 // below index first end below o.Offset. truncated is the size of an incomplete last batch, which counts towards the
 // end of the doubt. failed is set if the scan has ended at an unusable batch.
-func (s *scratch) holdBack(o *Options, first int, verdicts []abortset.Verdict, truncated int, failed bool) (cut int, u Undecided) {
+func (s *scratch) withhold(o *Options, first int, verdicts []abortset.Verdict, truncated int, failed bool) (cut int, u Undecided) {
 	n := len(s.headers)
 	if o.Undecided.state == trustingList {
 		// Fetching the batches again may take several responses. If the state ended with the first, the search that has
@@ -176,23 +176,23 @@ func (s *scratch) holdBack(o *Options, first int, verdicts []abortset.Verdict, t
 // that its batches are fetched again.
 func (s *scratch) certainEnd(o *Options, doubt *abortset.Doubt, first int, verdicts []abortset.Verdict, truncated int) int {
 	certain := first + doubt.CertainEnd(s.headers[first:], verdicts[first:], truncated)
-	if m := o.Hold.Outcomes; m != nil && m.recall(s.headers[certain:], verdicts[certain:]) {
+	if m := o.Withhold.Outcomes; m != nil && m.recall(s.headers[certain:], verdicts[certain:]) {
 		return len(s.headers)
 	}
 	return certain
 }
 
 // maySearchFrom reports whether another response can decide the batches from index i on. Otherwise a search would
-// stall them: it has failed before, or the response has reached Hold.Below and may be the last.
+// stall them: it has failed before, or the response has reached Withhold.Below and may be the last.
 func (s *scratch) maySearchFrom(o *Options, i int) bool {
 	givenUp := o.Undecided.state == trustingList && s.headers[i].BaseOffset < o.Undecided.end
-	return !givenUp && s.headers[len(s.headers)-1].LastOffset+1 < o.Hold.Below
+	return !givenUp && s.headers[len(s.headers)-1].LastOffset+1 < o.Withhold.Below
 }
 
 // rememberDecided stores the certain verdicts, which begin at index first, and the doubt at index cut.
 // doubt is that at the end of the response.
 func (s *scratch) rememberDecided(o *Options, doubt abortset.Doubt, first, cut int, certain []abortset.Verdict) {
-	m, end := o.Hold.Outcomes, first+len(certain)
+	m, end := o.Withhold.Outcomes, first+len(certain)
 	if m == nil || cut == first {
 		return
 	}

@@ -10,7 +10,9 @@ import (
 	"example.com/readcommitted/internal/testkit/batchtest"
 )
 
-func hold(below int64) pass.Hold { return pass.Hold{Below: below, Outcomes: new(pass.Outcomes)} }
+func hold(below int64) pass.Withhold {
+	return pass.Withhold{Below: below, Outcomes: new(pass.Outcomes)}
+}
 
 func TestScanHoldsBackOnlyADoubtfulTransaction(t *testing.T) {
 	type log = batchtest.Log
@@ -44,7 +46,7 @@ func TestScanHoldsBackOnlyADoubtfulTransaction(t *testing.T) {
 		"fetched again": {responses: []log{{txn(1, 7)}, {commit(2, 7)}, {txn(1, 7)}}, decided: 2, offset: 2},
 	} {
 		t.Run(name, func(t *testing.T) {
-			o := pass.Options{Offset: 1, Hold: hold(math.MaxInt64)}
+			o := pass.Options{Offset: 1, Withhold: hold(math.MaxInt64)}
 			if test.fromZero {
 				o.Offset = 0
 			}
@@ -62,7 +64,7 @@ func TestScanHoldsBackOnlyADoubtfulTransaction(t *testing.T) {
 // The list belongs to earlier offsets, at which the producer aborted another transaction.
 func TestResponseWithoutABatchHeaderDecidesNothing(t *testing.T) {
 	var s pass.Scanner
-	o := pass.Options{Offset: 5, Hold: hold(10)}
+	o := pass.Options{Offset: 5, Withhold: hold(10)}
 	committed := batchtest.Data(5, 5).Txn(7).Bytes()
 	zeros := make([]byte, 100)
 	o.Undecided = s.Scan(o, committed, nil).Undecided
@@ -93,7 +95,7 @@ func TestSearchBeginsAtDataOfItsTransaction(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			log := batchtest.Log{txn(1), test.between, txn(3), txn(4), batchtest.Commit(5, 8), batchtest.Abort(6, 7)}
-			o := pass.Options{Offset: 2, Hold: hold(math.MaxInt64)}
+			o := pass.Options{Offset: 2, Withhold: hold(math.MaxInt64)}
 			var kept []int64
 			for step := 0; o.Offset < 7; step++ {
 				require.Less(t, step, 20, "stalled at %d", o.Offset)
@@ -116,7 +118,7 @@ func TestSearchBeginsAtDataOfItsTransaction(t *testing.T) {
 
 // Another replica may still have aborted data where compaction has removed it from this one.
 func TestSearchDecidesNoGapBeforeItsTransaction(t *testing.T) {
-	o := pass.Options{Offset: 1, Hold: hold(math.MaxInt64)}
+	o := pass.Options{Offset: 1, Withhold: hold(math.MaxInt64)}
 	for _, response := range []batchtest.Log{{batchtest.Data(3, 3).Txn(7)}, {batchtest.Commit(4, 7)}} {
 		o.Undecided = scan(o, response).Undecided
 	}
@@ -134,15 +136,15 @@ func scanOn(o *pass.Options, records []byte) pass.Result {
 }
 
 func TestUndecidedBytesCountOnceTowardsTheEndOfTheDoubt(t *testing.T) {
-	o := pass.Options{Offset: 1, Hold: hold(100)}
-	o.Hold.ReplicaFetchBytes = 1500
+	o := pass.Options{Offset: 1, Withhold: hold(100)}
+	o.Withhold.ReplicaFetchBytes = 1500
 	scanOn(&o, batchtest.Log{plainAt(1), txnAt(2, 7).Size(1000)}.Bytes())
 	require.Empty(t, scanOn(&o, txnAt(3, 7).Bytes()).Kept)
 }
 
 func TestCorruptBatchMakesNoVerdictCertain(t *testing.T) {
-	o := pass.Options{Offset: 1, Hold: hold(100)}
-	o.Hold.ReplicaFetchBytes = 1500
+	o := pass.Options{Offset: 1, Withhold: hold(100)}
+	o.Withhold.ReplicaFetchBytes = 1500
 	res := scanOn(&o, withBadCRC(txnAt(1, 7), plainAt(2).Size(2000)))
 	require.Error(t, res.Err)
 	require.Len(t, res.Kept, 1, "the error follows the records before it")
@@ -152,7 +154,7 @@ func TestCorruptBatchMakesNoVerdictCertain(t *testing.T) {
 }
 
 func TestSearchWithoutAnOutcomeIsNotRepeated(t *testing.T) {
-	o := pass.Options{Offset: 1, Hold: hold(4)}
+	o := pass.Options{Offset: 1, Withhold: hold(4)}
 	for _, offset := range []int64{1, 2, 3, 1, 2, 3} {
 		require.Equal(t, offset, o.FetchOffset())
 		scanOn(&o, txnAt(offset, 7).Bytes())
@@ -162,7 +164,7 @@ func TestSearchWithoutAnOutcomeIsNotRepeated(t *testing.T) {
 
 // Another replica may still have the records, and omit their transaction from its list.
 func TestEmptiedBatchLeavesNoOutcome(t *testing.T) {
-	o := pass.Options{Offset: 1, Hold: hold(100)}
+	o := pass.Options{Offset: 1, Withhold: hold(100)}
 	scanOn(&o, batchtest.Log{batchtest.Empty(1, 1).Txn(7), txnAt(2, 8), batchtest.Commit(3, 8)}.Bytes())
 
 	o.Offset = 1

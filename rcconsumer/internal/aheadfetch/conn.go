@@ -143,7 +143,7 @@ func (conn *connection) fetch(broker int32, rf *rangeFetch) error {
 	r := &fetchplan.Response{FetchResponse: resp, Plan: rf.plan, Info: partition.ResponseInfo{Version: resp.Version, Broker: broker, Lease: lease, Received: received}}
 	for pr := range r.Partitions {
 		extent, edges := readahead.MeasureRange(pr.Part.RecordBatches, rf.rng.Offset)
-		if rf.stream.hold.ConfirmsGaps {
+		if rf.stream.lent.ConfirmsGaps {
 			edges.FindStart(pr.Part.RecordBatches, rf.rng.Offset)
 		}
 

@@ -280,22 +280,22 @@ func (a *Reader) HandOver(p *partition.State, now time.Time) {
 		// The fetcher's responses have become so large or fast that the run would slow this partition down.
 		return
 	}
-	if hold := p.HandOver(a.broker, l, a.topicSample(p), now); hold != nil && !a.enqueue(hold) {
+	if lent := p.HandOver(a.broker, l, a.topicSample(p), now); lent != nil && !a.enqueue(lent) {
 		// The run has filled up or ended meanwhile. The fetcher leaves out a partition that has a stream, so nobody
 		// would fetch it.
-		hold.Return(0, time.Time{})
+		lent.Return(0, time.Time{})
 	}
 }
 
 // enqueue passes a stream to the run, unless that has just lost its vacancies.
-func (a *Reader) enqueue(hold *partition.Stream) bool {
+func (a *Reader) enqueue(lent *partition.Stream) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.vacancies.Load() == 0 {
 		return false
 	}
 	a.vacancies.Add(-1)
-	a.handedOver = append(a.handedOver, newStream(hold))
+	a.handedOver = append(a.handedOver, newStream(lent))
 	notify.Signal(a.wake)
 	return true
 }

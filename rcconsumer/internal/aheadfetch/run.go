@@ -20,8 +20,8 @@ const (
 	aheadIdleTimeout = 5 * time.Second
 	// aheadYieldTimeout is the time without a poll after which a run yields to a new one.
 	aheadYieldTimeout = 250 * time.Millisecond
-	// aheadPartitionHold is how long the fetcher keeps a partition whose range was unusable.
-	aheadPartitionHold = 10 * time.Second
+	// aheadPartitionBackoff is how long the fetcher keeps a partition whose range was unusable.
+	aheadPartitionBackoff = 10 * time.Second
 )
 
 // runPhase says which ranges a run still requests.
@@ -254,7 +254,7 @@ func (r *run) abandoned(now time.Time) bool {
 // evict drops the delivered ranges too. The fetcher then buffers as little as without read-ahead.
 func (r *run) evict() {
 	for _, s := range r.streams {
-		evicted := s.hold.Evict(r.configured.MinBacklog())
+		evicted := s.lent.Evict(r.configured.MinBacklog())
 		r.a.withGate(func(g *readahead.Gate) { g.Dropped(evicted) })
 	}
 }
@@ -334,7 +334,7 @@ func (r *run) deliver(now time.Time) {
 		if !ok {
 			// Only the fetcher handles a corrupt batch or a move back. It keeps the partition for a while, or the next
 			// run would meet the same range at once.
-			r.drop(s, now.Add(aheadPartitionHold))
+			r.drop(s, now.Add(aheadPartitionBackoff))
 		}
 	}
 }
@@ -498,13 +498,13 @@ func (r *run) handle(rf *rangeFetch) runEnd {
 	case rf.response.Part == nil:
 		// The partition has an error or a redirect. The fetcher's own request will find it, and handle it.
 		r.lastRange = rangeError
-		r.drop(s, now.Add(aheadPartitionHold))
+		r.drop(s, now.Add(aheadPartitionBackoff))
 	default:
 		// The records exist, but the broker returned none, as overloaded tiered storage does. More requests would add
 		// to its load.
 		r.lastRange = rangeEmpty
 		r.env.reportNoReadAhead(aheadFailed, r.a.broker, errAheadEmpty)
-		r.drop(s, now.Add(aheadPartitionHold))
+		r.drop(s, now.Add(aheadPartitionBackoff))
 	}
 	return notEnded
 }
@@ -529,7 +529,7 @@ func (r *run) discard(rf *rangeFetch) {
 	r.free(rf)
 }
 
-// free releases the run's hold on the memory of a range that is not in flight.
+// free releases the run's claim to the memory of a range that is not in flight.
 func (r *run) free(rf *rangeFetch) {
 	delete(rf.stream.fetches, rf.rng)
 	r.held -= rf.rng.MaxBytes

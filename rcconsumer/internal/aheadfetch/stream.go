@@ -12,7 +12,7 @@ import (
 
 // stream is one partition of a run. Only the run's goroutine uses it.
 type stream struct {
-	hold *partition.Stream
+	lent *partition.Stream
 	plan readahead.Plan
 	// fetches has an entry for each range in plan.
 	fetches map[*readahead.Range]*rangeFetch
@@ -28,9 +28,9 @@ type stream struct {
 	pausedSince time.Time             // zero unless the partition was paused at the latest refresh
 }
 
-func newStream(hold *partition.Stream) *stream {
-	s := &stream{hold: hold, end: hold.End, plan: readahead.NewPlan(hold.Sample), fetches: make(map[*readahead.Range]*rangeFetch)}
-	if hold.ConfirmsGaps {
+func newStream(lent *partition.Stream) *stream {
+	s := &stream{lent: lent, end: lent.End, plan: readahead.NewPlan(lent.Sample), fetches: make(map[*readahead.Range]*rangeFetch)}
+	if lent.ConfirmsGaps {
 		s.plan.ConfirmGaps()
 	}
 	return s
@@ -38,7 +38,7 @@ func newStream(hold *partition.Stream) *stream {
 
 // refresh copies the partition's state, and reports whether the stream is valid.
 func (s *stream) refresh(l readahead.Limits, now time.Time) bool {
-	s.state = s.hold.State(now)
+	s.state = s.lent.State(now)
 	if s.plan.Estimate(s.state.End-s.end) >= l.Range {
 		s.end = s.state.End
 	}
@@ -80,7 +80,7 @@ const rangeMaxWait = 500 * time.Millisecond
 
 // request builds the Fetch for a range. It uses no fetch session.
 func (s *stream) request(o fetchplan.Options, r *readahead.Range, timeout time.Duration) (fetchplan.Request, *fetchplan.Plan) {
-	target := s.hold.Target
+	target := s.lent.Target
 	target.Offset = r.Offset
 	target.OmitRack = s.state.OmitRack
 	pl := new(fetchplan.Plan)
@@ -94,7 +94,7 @@ func (s *stream) request(o fetchplan.Options, r *readahead.Range, timeout time.D
 func (s *stream) deliver(rf *rangeFetch) (ok bool) {
 	rf.response.Scanner = pass.GetScanner()
 	defer pass.PutScanner(rf.response.Scanner)
-	s.state, ok = s.hold.Deliver(&rf.response, rf.rng.Extent(), s.state.Offset)
+	s.state, ok = s.lent.Deliver(&rf.response, rf.rng.Extent(), s.state.Offset)
 	return ok
 }
 
@@ -102,5 +102,5 @@ func (s *stream) deliver(rf *rangeFetch) (ok bool) {
 // notBefore.
 func (s *stream) release(notBefore time.Time) {
 	s.dropped = true
-	s.hold.Return(s.unused, notBefore)
+	s.lent.Return(s.unused, notBefore)
 }

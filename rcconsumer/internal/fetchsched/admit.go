@@ -69,9 +69,9 @@ func (s *Schedule) scope() (Scope, Wait) {
 	untilPoll := s.livePollAt.Sub(now)
 	untilCheck := max(0, s.liveCheckAt().Sub(now))
 	switch {
-	case s.held():
+	case s.delayed():
 		// This is first, because no scope may bypass a throttle or a backoff.
-		return AllPartitions, Wait{For: s.heldUntil.Sub(now), Why: s.heldFor.why, Until: s.heldFor.until}
+		return AllPartitions, Wait{For: s.delayedUntil.Sub(now), Why: s.delayedFor.why, Until: s.delayedFor.until}
 	case s.displaced && !s.snap.liveBufferFull():
 		// Backlogs have kept a live record out of the last response, and could fill the following ones too.
 		return LiveCheck, Wait{}
@@ -82,7 +82,7 @@ func (s *Schedule) scope() (Scope, Wait) {
 	case s.markerReadDue():
 		// Otherwise a stalled partition would advance by one response each time that the buffer has room. It needs no
 		// room for live records, so this precedes that check.
-		return s.markerTurn(!s.snap.liveBufferFull()), Wait{}
+		return s.markerScope(!s.snap.liveBufferFull()), Wait{}
 	case s.snap.liveBufferFull():
 		// Bursts on live partitions would otherwise be buffered without back pressure.
 		return LivePoll, Wait{For: recheckInterval, Why: LiveBuffered}
@@ -134,7 +134,7 @@ func (s *Schedule) AdmitLive() (a Admission, due bool) {
 		return a, true
 	case s.plan.stalled && s.markers.mayExceedBudget():
 		// A stalled partition would otherwise wait until the application had handled the other backlogs.
-		a.Scope = s.markerTurn(liveRoom)
+		a.Scope = s.markerScope(liveRoom)
 		return a, true
 	default:
 		// An application that does not poll has no use for records beyond its budget.

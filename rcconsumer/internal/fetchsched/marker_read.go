@@ -69,8 +69,8 @@ func (s *Schedule) markerReadDue() bool {
 	return s.plan.stalled && slow && hasRoom && !s.markers.fruitless
 }
 
-// markerTurn returns the next scope while a MarkerRead is due. Live partitions get every other request if they have room.
-func (s *Schedule) markerTurn(liveRoom bool) Scope {
+// markerScope returns the next scope while a MarkerRead is due. Live partitions get every other request if they have room.
+func (s *Schedule) markerScope(liveRoom bool) Scope {
 	if s.plan.scope == MarkerRead && s.plan.HasLive() && liveRoom {
 		return LiveCheck
 	}

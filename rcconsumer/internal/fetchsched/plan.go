@@ -123,10 +123,10 @@ func NewPlan(now time.Time, scope Scope, parked bool) Plan {
 	return Plan{now: now, scope: scope, parked: parked}
 }
 
-// NewPlan is like the function, and gives the plan its turn for probes and stalled partitions.
+// NewPlan is like the function, and says whether the plan may have probes, and focuses on stalled partitions.
 func (s *Schedule) NewPlan(scope Scope, parked bool) Plan {
 	pl := NewPlan(s.snap.Now, scope, parked)
-	pl.noProbe = s.probeTurnOver()
+	pl.noProbe = s.probedTooLong()
 	pl.leavesStalled = s.markers.mayExceedBudget() // otherwise that request may not be admitted
 	pl.focused = scope == MarkerRead && s.markers.focused()
 	return pl
@@ -228,8 +228,8 @@ func (pl *Plan) Idle() bool {
 	return pl.backlogs == 0 && !pl.probe && !pl.postponedProbe && !pl.responseAwaited && !pl.skippedLookAhead
 }
 
-// takesTurns reports whether the request alternates with those of other partitions.
-func (pl *Plan) takesTurns() bool {
+// alternates reports whether the request alternates with those of other partitions.
+func (pl *Plan) alternates() bool {
 	return pl.scope == MarkerRead || pl.skippedLookAhead
 }
 

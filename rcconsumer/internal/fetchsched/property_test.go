@@ -56,7 +56,7 @@ func (w *world) change() {
 	w.Polls += oneOf[uint64](w, 0, 1, 300)
 	w.PolledAt = oneOf(w, w.PolledAt, w.Now)
 	w.Busy = oneOf(w, false, true)
-	w.Held = w.rarely()
+	w.Deferred = w.rarely()
 	w.ReadsPositions = w.rarely()
 	w.ReadAhead = oneOf(w, ReadAhead{}, ReadAhead{Running: true, Anywhere: true, LinkBytes: miB}, ReadAhead{QuotaBytes: 1})
 	w.Buffer = oneOf(w, w.Buffer, Buffer{}, Buffer{Responses: 2, Bytes: 2 * miB, UnpolledBytes: miB, AnyPaused: w.rarely()})
@@ -171,7 +171,7 @@ func TestLiveStreamCausesFewRequestsWithoutAPoll(t *testing.T) {
 		w.Buffer.LiveBytes = 0
 		began, pace := w.Now, minIdlePace
 		if w.ReadsPositions {
-			pace = briefHold
+			pace = briefDelay
 		}
 		w.stream(20)
 		require.GreaterOrEqual(t, w.Now.Sub(began), 10*pace)

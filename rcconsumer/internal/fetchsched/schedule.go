@@ -38,9 +38,9 @@ type Schedule struct {
 	snap Snapshot // the latest
 	plan Plan     // the latest, so during Admit that of an earlier step
 
-	// No request is sent before heldUntil, which only grows.
-	heldUntil time.Time
-	heldFor   holdCause
+	// No request is sent before delayedUntil, which only grows.
+	delayedUntil time.Time
+	delayedFor   delayCause
 	// pacedUntil holds back only a plan that skips a full partition. A change ends it.
 	pacedUntil time.Time
 	// surplusAt is the earliest time of a surplus request. It is at most the idle pace after the last.
@@ -89,16 +89,16 @@ const (
 	changeLinger = time.Millisecond
 	// minFailureBackoff keeps a kgo.RetryBackoffFn that returns 0 from causing a busy loop.
 	minFailureBackoff = 20 * time.Millisecond
-	// probeTurn is how long probes may follow each other. Each has one partition, so all others wait.
-	probeTurn = 100 * time.Millisecond
+	// maxProbing is how long probes may follow each other. Each has one partition, so all others wait.
+	maxProbing = 100 * time.Millisecond
 
 	// The backoff after early empty responses doubles from firstEmptyBackoff up to the idle pace.
 	firstEmptyBackoff = 5 * time.Millisecond
 	// surplusBurst is the number of surplus requests that may be sent at any pace, so that
 	// occasional records never wait.
 	surplusBurst = 8
-	// briefHold is the longest time between surplus requests that keeps the end offsets current.
-	briefHold = 40 * time.Millisecond
+	// briefDelay is the longest time between surplus requests that keeps the end offsets current.
+	briefDelay = 40 * time.Millisecond
 
 	// slowAfter is how long a full buffer lasts with a slow application. A faster one makes room
 	// sooner, and would then have to wait for a LivePoll.
@@ -117,7 +117,7 @@ const (
 // Observe begins a step.
 func (s *Schedule) Observe(snap Snapshot) {
 	s.snap = snap
-	if s.held() {
+	if s.delayed() {
 		// No request follows this step. Ending the linger here would let further changes postpone the request again.
 		return
 	}
@@ -129,7 +129,7 @@ func (s *Schedule) Observe(snap Snapshot) {
 	if s.changed() && !s.lingering {
 		s.lingering = true
 		s.changes = snap.Changes.count
-		s.hold(snap.Now.Add(changeLinger), holdCause{Linger, UntilTime})
+		s.delay(snap.Now.Add(changeLinger), delayCause{Linger, UntilTime})
 		return
 	}
 	s.lingering = false
@@ -198,7 +198,7 @@ func (s *Schedule) Done(req *Request, r *Result) (failed bool) {
 	reconnecting := s.cancelled // the request may have met the closed connection
 	s.cancelled = r.Cancelled
 	s.sentAt = r.SentAt
-	s.passTurn(r)
+	s.alternate(r)
 	s.markers.record(&s.plan, r, s.snap.RoundTrip)
 
 	switch r.Outcome {
@@ -222,7 +222,7 @@ func (s *Schedule) Done(req *Request, r *Result) (failed bool) {
 
 	if failed {
 		s.failures++
-		s.hold(r.EndedAt.Add(max(minFailureBackoff, s.snap.RetryBackoff(s.failures))), holdCause{FailureBackoff, UntilRetry})
+		s.delay(r.EndedAt.Add(max(minFailureBackoff, s.snap.RetryBackoff(s.failures))), delayCause{FailureBackoff, UntilRetry})
 	}
 	return failed
 }
@@ -231,13 +231,13 @@ func (s *Schedule) responded(r *Result) {
 	s.failures = 0
 	s.oversized = r.Oversized
 	// kgo would hold an earlier Fetch back, and with it the heartbeats and commits to that broker.
-	s.hold(r.EndedAt.Add(r.Throttle), holdCause{Throttled, UntilTime})
+	s.delay(r.EndedAt.Add(r.Throttle), delayCause{Throttled, UntilTime})
 }
 
 func (s *Schedule) handled(req *Request, r *Result) {
 	took := r.EndedAt.Sub(r.SentAt)
 	s.recovery.Received(r.Bytes, took, req.Timeout)
-	s.hold(r.EndedAt.Add(r.QuotaPause), holdCause{QuotaUsedUp, UntilTime})
+	s.delay(r.EndedAt.Add(r.QuotaPause), delayCause{QuotaUsedUp, UntilTime})
 
 	if s.plan.lookAhead {
 		// Its partitions back off on their own. The backoff after an empty response would delay all others too.
@@ -259,7 +259,7 @@ func (s *Schedule) handled(req *Request, r *Result) {
 		s.recordProgress(r.EndedAt)
 	case s.plan.scope == LiveCheck, s.plan.postponedProbe, s.plan.skippedLookAhead:
 		// These requests have no max wait, so an early empty response is normal. A backoff would delay the backlog,
-		// probe or look-ahead whose turn is next.
+		// next probe or look-ahead.
 	case s.plan.scope == LivePoll:
 		// LivePolls that followed each other at once would occupy the connection when the backlog needs it.
 		s.roundTrip = clamp(took-wait, 0, maxRoundTrip)
@@ -272,7 +272,7 @@ func (s *Schedule) handled(req *Request, r *Result) {
 	}
 }
 
-// recordProbing begins or ends the turn of the probes.
+// recordProbing begins or ends a series of probes.
 func (s *Schedule) recordProbing(sentAt time.Time) {
 	switch {
 	case s.plan.probe:
@@ -282,9 +282,9 @@ func (s *Schedule) recordProbing(sentAt time.Time) {
 	}
 }
 
-// probeTurnOver reports whether the other partitions must have a request before the next probe.
-func (s *Schedule) probeTurnOver() bool {
-	return !s.probingSince.IsZero() && s.snap.Now.Sub(s.probingSince) >= probeTurn
+// probedTooLong reports whether the other partitions must have a request before the next probe.
+func (s *Schedule) probedTooLong() bool {
+	return !s.probingSince.IsZero() && s.snap.Now.Sub(s.probingSince) >= maxProbing
 }
 
 // surplus reports whether the plan only asks for new records, although the application has not
@@ -293,7 +293,7 @@ func (s *Schedule) surplus() bool { return s.plan.caughtUp() && s.snap.Busy }
 
 // surplusDue returns the earliest time of a surplus request.
 func (s *Schedule) surplusDue() time.Time {
-	if brief := s.sentAt.Add(briefHold); s.snap.ReadsPositions && brief.Before(s.surplusAt) {
+	if brief := s.sentAt.Add(briefDelay); s.snap.ReadsPositions && brief.Before(s.surplusAt) {
 		return brief
 	}
 	return s.surplusAt
@@ -313,31 +313,31 @@ func (s *Schedule) recordProgress(now time.Time) {
 func (s *Schedule) backOffEmpty(now time.Time) {
 	after := func(n int) time.Time { return now.Add(backoff.Exponential(n, firstEmptyBackoff, s.snap.idlePace())) }
 	if s.plan.skippedFull {
-		// Unlike a hold, this lets the full partition be fetched as soon as a poll has made room.
+		// Unlike a delay, this lets the full partition be fetched as soon as a poll has made room.
 		s.earlyEmpty.besideFull++
 		s.pacedUntil = after(s.earlyEmpty.besideFull)
 	} else {
 		s.earlyEmpty.other++
-		s.hold(after(s.earlyEmpty.other), holdCause{EmptyBackoff, UntilTime})
+		s.delay(after(s.earlyEmpty.other), delayCause{EmptyBackoff, UntilTime})
 	}
 }
 
-type holdCause struct {
+type delayCause struct {
 	why   Reason
 	until Until
 }
 
-func (s *Schedule) hold(until time.Time, cause holdCause) {
-	if until.After(s.heldUntil) {
-		s.heldUntil = until
-		s.heldFor = cause
+func (s *Schedule) delay(until time.Time, cause delayCause) {
+	if until.After(s.delayedUntil) {
+		s.delayedUntil = until
+		s.delayedFor = cause
 	}
 }
 
-func (s *Schedule) held() bool { return s.snap.Now.Before(s.heldUntil) }
+func (s *Schedule) delayed() bool { return s.snap.Now.Before(s.delayedUntil) }
 
 // BackingOff reports whether the broker's last response or failure still holds requests back.
-func (s *Schedule) BackingOff(now time.Time) bool { return now.Before(s.heldUntil) && !s.lingering }
+func (s *Schedule) BackingOff(now time.Time) bool { return now.Before(s.delayedUntil) && !s.lingering }
 
 // changed reports whether there is a change for which the fetcher has not lingered.
 func (s *Schedule) changed() bool { return s.snap.Changes.count != s.changes }

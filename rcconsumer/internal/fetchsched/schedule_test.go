@@ -246,7 +246,7 @@ func TestProbesTakeTurnsWithTheOtherPartitions(t *testing.T) {
 					require.Equal(t, want, d.selected)
 					require.Zero(t, d.MaxWait.Value)
 					require.False(t, f.schedule.plan.Idle())
-					f.finish(d, probeTurn/2, Result{Progressed: len(want) == 1})
+					f.finish(d, maxProbing/2, Result{Progressed: len(want) == 1})
 				}
 			}
 		})
@@ -262,7 +262,7 @@ func TestMaxWait(t *testing.T) {
 		"idle":                  {func(*fetcher) {}, 5 * time.Second, LongestPoll},
 		"a probe":               {func(f *fetcher) { f.partitions[0].Probe = true }, 0, Probing},
 		"a new start offset":    {func(f *fetcher) { f.partitions[0].ResponseAwaited = true }, 0, Confirming},
-		"after a busy handler":  {func(f *fetcher) { f.Held = true }, 20 * ms, Confirming},
+		"after a busy handler":  {func(f *fetcher) { f.Deferred = true }, 20 * ms, Confirming},
 		"a full partition":      {func(f *fetcher) { f.partitions[0] = full }, 0, PartitionFull},
 		"an oversized response": {func(f *fetcher) { f.respond(Result{Oversized: 60 * miB}) }, 0, AfterOversized},
 		"a live check":          {func(f *fetcher) { f.respond(Result{Displaced: true}) }, 0, CheckingLive},

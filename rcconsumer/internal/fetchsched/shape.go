@@ -131,7 +131,7 @@ func (s *Schedule) timeout() time.Duration {
 
 // mayIdle reports whether the broker may hold the request for its whole max wait.
 func (s *Schedule) mayIdle() bool {
-	return s.plan.backlogs == 0 || (s.snap.MinBytes > 1 && !s.plan.takesTurns() && !s.plan.overdue)
+	return s.plan.backlogs == 0 || (s.snap.MinBytes > 1 && !s.plan.alternates() && !s.plan.overdue)
 }
 
 // reservation returns the size limits that are known before the plan.
@@ -187,7 +187,7 @@ func (s *Schedule) sharesResponse() bool { return s.snap.PrefetchBytes > 0 && s.
 
 func (s *Schedule) minBytes(req *Request) int64 {
 	switch {
-	case s.plan.takesTurns(): // the others wait for this request
+	case s.plan.alternates(): // the others wait for this request
 		return min(s.snap.MinBytes, 1)
 	case s.plan.overdue: // its records have already waited for the minimum once
 		return min(s.snap.MinBytes, 1)
@@ -213,7 +213,7 @@ func (s *Schedule) maxWait() Limit[time.Duration] {
 	wait.lower(MaxLongPoll, LongestPoll)
 
 	switch {
-	case plan.probe, plan.postponedProbe: // probes take turns with the other partitions
+	case plan.probe, plan.postponedProbe: // probes alternate with the other partitions
 		wait.lower(0, Probing)
 	case plan.lookAhead, plan.skippedLookAhead && !plan.HasBacklog():
 		wait.lower(0, LookingAhead)
@@ -225,13 +225,13 @@ func (s *Schedule) maxWait() Limit[time.Duration] {
 		wait.lower(0, AfterOversized)
 	case plan.scope == LiveCheck:
 		wait.lower(0, CheckingLive)
-	case plan.scope == LivePoll && s.markerReadDue(): // they take turns
+	case plan.scope == LivePoll && s.markerReadDue(): // they alternate
 		wait.lower(0, ReadingToMarker)
 	case plan.scope == LivePoll: // the backlog waits for it, so it must end well before the application runs dry
 		wait.lower(min(s.slowFor()/2, maxLivePoll), OnlyLive)
 	}
 
-	if s.snap.Held { // the next record may be close, and an early empty response would delay it
+	if s.snap.Deferred { // the next record may be close, and an early empty response would delay it
 		wait.lower(shortPoll, Confirming)
 	}
 	if plan.skippedTurn { // it may come at any time, and an interrupt would close the connection

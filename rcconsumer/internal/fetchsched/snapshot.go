@@ -40,8 +40,8 @@ type Snapshot struct {
 	// Busy is set if no poll has reached the latest records of caught-up partitions, and the
 	// application waits neither for other records nor for end offsets.
 	Busy bool
-	// Held is set from a wait for HandlerBusy until the next response.
-	Held bool
+	// Deferred is set from a wait for HandlerBusy until the next response.
+	Deferred bool
 	// ReadsPositions is set if the application may rely on the end offsets.
 	ReadsPositions bool
 }

@@ -34,9 +34,9 @@ const (
 	// quietPeriod is the time without extra logins after a failure that is no refusal, in which
 	// the clients of a restarted broker reconnect.
 	quietPeriod = 5 * time.Second
-	// After a refusal, it doubles from firstRefusalHold to maxRefusalHold.
-	firstRefusalHold = 10 * time.Second
-	maxRefusalHold   = 5 * time.Minute
+	// After a refusal, it doubles from firstRefusalBackoff to maxRefusalBackoff.
+	firstRefusalBackoff = 10 * time.Second
+	maxRefusalBackoff   = 5 * time.Minute
 	// refusalMemory is how long the lower limits stay after that hold.
 	refusalMemory = 5 * time.Minute
 	// Each refusal doubles the time between logins, up to maxSlowdowns times.
@@ -151,9 +151,9 @@ func (b *broker) refuse(now time.Time) {
 	if b.connections > 1 { // otherwise their number is not the cause
 		b.limit = max(MinConnections, b.connections/2)
 	}
-	hold := backoff.Exponential(b.refusals, firstRefusalHold, maxRefusalHold)
-	hold += rand.N(hold / 2) // the processes of a fleet must not return together
-	b.refusalUntil = now.Add(hold)
+	delay := backoff.Exponential(b.refusals, firstRefusalBackoff, maxRefusalBackoff)
+	delay += rand.N(delay / 2) // the processes of a fleet must not return together
+	b.refusalUntil = now.Add(delay)
 	b.notBefore = later(b.notBefore, b.refusalUntil)
 }
 

@@ -73,7 +73,7 @@ func TestSeekWhileThePollHasReleasedTheLock(t *testing.T) {
 			f := newFixture(t, Config{}, exactly(0))
 			h := f.hook()
 			seek := func() {
-				_, ok := f.p.Take(Turn{Limit: &fetchbuf.Limit{Records: 1}}, new(Taken))
+				_, ok := f.p.Take(Visit{Limit: &fetchbuf.Limit{Records: 1}}, new(Taken))
 				require.False(t, ok, "another poll skips the partition")
 				f.p.Seek(at(9))
 			}

@@ -12,11 +12,11 @@
 //   - state.go has the fields and the lock, and env.go all that a partition knows of its consumer.
 //   - position.go moves the position, and has seeks.
 //   - request.go, response.go, empty.go and parking.go are the fetcher's side; failures.go has its errors.
-//   - buffer.go, decode.go and take.go are the side of polls; turns.go orders partitions for them.
+//   - buffer.go, decode.go and take.go are the side of polls; visits.go orders partitions for them.
 //   - lookup.go, reset.go, reset_job.go and validation.go find and check the fetch offset.
 //   - leader.go, topic_id.go and end_offsets.go apply metadata and end offsets.
 //   - group.go has the assignment, commit.go chooses commits, and origin.go traces a record to its log.
-//   - markers.go waits for markers; wait_time.go and wait_clock.go time that, and wait_turn.go shares its room.
+//   - markers.go waits for markers; wait_time.go tells that wait the time, and wait_turn.go shares its room.
 //   - look_ahead.go reads beyond the LSO for a marker, and recent_lso.go says when such a partition has caught up.
 //   - hold.go holds the partition where a marker was never written or is lost, and search.go looks up that outcome.
 //   - read_ahead.go lends a partition to read-ahead.

@@ -32,9 +32,9 @@ func (p *State) updateEndOffsetsLocked(epoch int32, logStart, lso, hw int64, now
 func (p *State) updateHeldSinceLocked(lsoChanged bool, now time.Time) {
 	switch {
 	case p.pos.HeldBack() == 0:
-		p.heldSince = time.Time{}
-	case lsoChanged || p.heldSince.IsZero():
-		p.heldSince = now
+		p.heldBackSince = time.Time{}
+	case lsoChanged || p.heldBackSince.IsZero():
+		p.heldBackSince = now
 	}
 }
 
@@ -55,7 +55,7 @@ func (p *State) resetEndOffsetsLocked(start, hw int64) {
 	p.pos.HighWatermark = hw
 	p.logHasShrunk = false
 	p.pos.StableSince = time.Time{}
-	p.heldSince = time.Time{}
+	p.heldBackSince = time.Time{}
 }
 
 // applyEndOffsetsLocked records the end offsets in a response.

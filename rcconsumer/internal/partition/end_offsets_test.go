@@ -118,21 +118,21 @@ func TestHeldSinceIsWhenTheLSOBeganToBeBlocked(t *testing.T) {
 			return map[bool]time.Time{true: began.Add(time.Duration(n) * time.Second)}[n >= 0]
 		}
 		for i, step := range []struct {
-			lso, highWatermark     int64
-			stableSince, heldSince int
-			heldBack               int64
+			lso, highWatermark         int64
+			stableSince, heldBackSince int
+			heldBack                   int64
 		}{{-1, 4, -1, -1, 0}, {0, 4, 1, 1, 4}, {5, 5, 2, -1, 0}, {5, 8, 2, 3, 3}, {5, 9, 2, 3, 4}, {10, 12, 5, 5, 2}, {11, 12, 6, 6, 1}} {
 			ev := f.eventsOf(func() {
 				f.p.ApplyEndOffsets(f.p.EndOffsetsQuery(began, began), time.Now(), step.lso, step.highWatermark)
 			})
 			require.Equal(t, step.lso == 10, ev.Moved, "it has caught up")
 			s := f.p.Snapshot()
-			require.Equal(t, []time.Time{second(step.stableSince), second(step.heldSince)}, []time.Time{s.Position.StableSince, s.HeldSince}, i)
+			require.Equal(t, []time.Time{second(step.stableSince), second(step.heldBackSince)}, []time.Time{s.Position.StableSince, s.HeldBackSince}, i)
 			require.Equal(t, step.heldBack, s.Position.HeldBack(), i)
 			time.Sleep(time.Second)
 		}
 		f.fail(kerr.OffsetOutOfRange)
 		f.list(50, 50, 50)
-		require.Zero(t, f.p.Snapshot().HeldSince)
+		require.Zero(t, f.p.Snapshot().HeldBackSince)
 	})
 }

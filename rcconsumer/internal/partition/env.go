@@ -103,8 +103,8 @@ type Fetcher interface {
 	// Park leaves an idle partition to the fetch session, or returns nil. version is that of the
 	// response. replicaDeadline is zero unless the broker is a follower.
 	Park(t Target, version int16, replicaDeadline time.Time) Parking
-	// Held reports whether the fetcher has held back a request since its latest response.
-	Held() bool
+	// Deferred reports whether the fetcher has deferred a request since its latest response.
+	Deferred() bool
 	// Failing reports whether its latest request has failed.
 	Failing() bool
 	// OutOfRoom reports whether the application leaves no room for a request with all partitions.

@@ -46,7 +46,7 @@ type fixture struct {
 	revoking []bool
 
 	version int16 // of the responses
-	held    bool  // the fetcher has held back a request
+	held    bool  // the fetcher has deferred a request
 	// session parks idle partitions, unless it is nil.
 	session *session
 	// trim runs once, when the lock is released for decoding, unless it is nil.
@@ -113,9 +113,9 @@ func (f *fixture) Attach(*State, int32) Fetcher { return f }
 func (f *fixture) Revoking(uncommitted bool)    { f.revoking = append(f.revoking, uncommitted) }
 func (*fixture) GroupTopicID(string) topicid.ID { return topicid.None }
 
-func (*fixture) Remove(*State) {}
-func (*fixture) Failing() bool { return false }
-func (f *fixture) Held() bool  { return f.held }
+func (*fixture) Remove(*State)    {}
+func (*fixture) Failing() bool    { return false }
+func (f *fixture) Deferred() bool { return f.held }
 
 func (*fixture) OutOfRoom() bool            { return false }
 func (*fixture) Link(time.Time) Link        { return LinkUp }
@@ -249,7 +249,7 @@ func (f *fixture) omit(lso, highWatermark int64) {
 func (f *fixture) poll(n int) ([]*kgo.Record, error) {
 	f.p.EndProcessing()
 	var out Taken
-	f.p.Take(Turn{Limit: &fetchbuf.Limit{Records: n, Bytes: 1 << 20}}, &out)
+	f.p.Take(Visit{Limit: &fetchbuf.Limit{Records: n, Bytes: 1 << 20}}, &out)
 	return out.Fetched.Records, out.Fetched.Err
 }
 

@@ -13,9 +13,9 @@ type Limits struct {
 	PartitionSet bool // by the application
 }
 
-// turnBytes returns the fetched bytes of one partition that a poll may return. Read-ahead and
+// visitBytes returns the fetched bytes of one partition that a poll may return. Read-ahead and
 // joined responses must not make polls larger, because applications size their timeouts by them.
-func (l Limits) turnBytes(joined bool) int64 {
+func (l Limits) visitBytes(joined bool) int64 {
 	if l.PartitionSet && !joined {
 		return math.MaxInt64
 	}

@@ -39,15 +39,15 @@ func (p *State) Outdate() {
 	p.setOutdatedLocked(true)
 }
 
-// OutdateIfHeld is like Outdate if the fetcher has held back a request since its latest response.
-func (p *State) OutdateIfHeld() {
+// OutdateIfDeferred is like Outdate if the fetcher has deferred a request since its latest response.
+func (p *State) OutdateIfDeferred() {
 	p.lockPassive()
 	defer p.unlock()
 	p.outdateIfHeldLocked()
 }
 
 func (p *State) outdateIfHeldLocked() {
-	if p.fetcher != nil && p.fetcher.Held() {
+	if p.fetcher != nil && p.fetcher.Deferred() {
 		// Responses skip a parked partition, so it would stay outdated.
 		p.unparkLocked()
 		p.setOutdatedLocked(true)

@@ -26,10 +26,10 @@ func TestEndOffsetsAreOutdatedUntilAResponse(t *testing.T) {
 		f.respond(pr)
 	}
 	for name, outdateIfHeld := range map[string]func(*fixture){
-		"a held request":   func(f *fixture) { f.p.OutdateIfHeld() },
-		"an error":         func(f *fixture) { f.fail(kerr.KafkaStorageError) },
-		"a stale response": stale,
-		"another fetcher":  func(f *fixture) { f.p.SetLeader(NoLeader, 3); f.p.SetLeader(testLeader, 3) },
+		"a deferred request": func(f *fixture) { f.p.OutdateIfDeferred() },
+		"an error":           func(f *fixture) { f.fail(kerr.KafkaStorageError) },
+		"a stale response":   stale,
+		"another fetcher":    func(f *fixture) { f.p.SetLeader(NoLeader, 3); f.p.SetLeader(testLeader, 3) },
 	} {
 		subtest(t, name, func(t *testing.T) {
 			f := caughtUp(t, Config{})

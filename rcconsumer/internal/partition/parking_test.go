@@ -47,13 +47,13 @@ func TestChangesUnparkAndGettersDoNot(t *testing.T) {
 		then   func(*fixture)
 		parked bool
 	}{
-		"getters":        {func(f *fixture) { f.p.Snapshot(); f.p.Health(); f.p.Pollable(); f.selected(SelectReturned) }, true},
-		"the same end":   {func(f *fixture) { f.p.ApplyEnd(f.p.EndOffsetsQuery(time.Now(), time.Now()), 10) }, true},
-		"a higher one":   {func(f *fixture) { f.p.ApplyEnd(f.p.EndOffsetsQuery(time.Now(), time.Now()), 11) }, false},
-		"a seek":         {func(f *fixture) { f.p.Seek(at(2)) }, false},
-		"a held request": {func(f *fixture) { f.held = true; f.p.OutdateIfHeld() }, false},
-		"a long pause":   {longPause, false},
-		"Unpark":         {func(f *fixture) { f.p.Unpark() }, false},
+		"getters":            {func(f *fixture) { f.p.Snapshot(); f.p.Health(); f.p.Pollable(); f.selected(SelectReturned) }, true},
+		"the same end":       {func(f *fixture) { f.p.ApplyEnd(f.p.EndOffsetsQuery(time.Now(), time.Now()), 10) }, true},
+		"a higher one":       {func(f *fixture) { f.p.ApplyEnd(f.p.EndOffsetsQuery(time.Now(), time.Now()), 11) }, false},
+		"a seek":             {func(f *fixture) { f.p.Seek(at(2)) }, false},
+		"a deferred request": {func(f *fixture) { f.held = true; f.p.OutdateIfDeferred() }, false},
+		"a long pause":       {longPause, false},
+		"Unpark":             {func(f *fixture) { f.p.Unpark() }, false},
 	} {
 		subtest(t, name, func(t *testing.T) {
 			f := caughtUp(t, Config{})

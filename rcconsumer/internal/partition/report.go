@@ -13,14 +13,14 @@ type Snapshot struct {
 	Position Position
 	// EndsOutdated is set if the end offsets are outdated, and the partition is neither paused nor has anything for a poll.
 	EndsOutdated bool
-	// FetchHeld is like EndsOutdated if the fetcher has held back a request since its latest response.
-	FetchHeld bool
+	// FetchDeferred is like EndsOutdated if the fetcher has deferred a request since its latest response.
+	FetchDeferred bool
 	// AtRecentLSO is set if the position counts as caught up, although batches below the LSO wait for a marker.
 	AtRecentLSO bool
 	// Hold is the error of a missing marker at the position, or nil.
 	Hold error
-	// HeldSince is when an open transaction began to block the current LSO, or zero if none does.
-	HeldSince time.Time
+	// HeldBackSince is when an open transaction began to block the current LSO, or zero if none does.
+	HeldBackSince time.Time
 	// OldestTimestamp belongs to the oldest buffered record, if HasRecords is set. It is in
 	// milliseconds, and negative if the record has none.
 	OldestTimestamp int64
@@ -37,13 +37,13 @@ func (p *State) Snapshot() Snapshot {
 	p.lockPassive()
 	defer p.unlock()
 	s := Snapshot{
-		Position: p.positionLocked(), Hold: p.reachedHoldLocked(), HeldSince: p.heldSince, Stats: p.stats,
+		Position: p.positionLocked(), Hold: p.reachedHoldLocked(), HeldBackSince: p.heldBackSince, Stats: p.stats,
 		Leader: p.leader, LeaderEpoch: p.leaderEpoch, Revoked: p.group.revoked(), Lost: p.group.lost(), Closed: p.closed,
 	}
 	s.AtRecentLSO = p.reachedRecentLSOLocked()
 	if !p.queue.Deliverable() && !p.paused() {
 		s.EndsOutdated = p.outdatedLocked()
-		s.FetchHeld = p.fetcher != nil && p.fetcher.Held()
+		s.FetchDeferred = p.fetcher != nil && p.fetcher.Deferred()
 	}
 	s.OldestTimestamp, s.HasRecords = p.oldestTimestampLocked()
 	return s
@@ -91,7 +91,7 @@ type Health struct {
 	EmptySince     time.Time // responses are empty below the end offset, for no known reason
 	ThrottledSince time.Time // they are empty, and have a throttle time
 	BehindSince    time.Time // Source is a follower that is behind the leader
-	HeldSince      time.Time // an open transaction blocks the LSO
+	HeldBackSince  time.Time // an open transaction blocks the LSO
 	WaitingSince   time.Time // a poll would return records or an error
 	NoMarker       NoMarker
 	Search         NoMarker // the batch whose outcome is being looked up
@@ -109,7 +109,7 @@ func (p *State) Health() Health {
 		Position: p.positionLocked(), Offset: p.cursor.Offset(),
 		Stop: p.failures.stopped.Load(), Failing: p.failures.fetch.Active() || p.failures.list.Active(),
 		UpdatedAt: latest(p.pos.UpdatedAt, p.startedAt), EmptySince: p.cursor.EmptySince(), BehindSince: p.readReplica.BehindSince(),
-		ThrottledSince: p.cursor.ThrottledSince(), HeldSince: p.heldSince, NoMarker: p.noMarkerLocked(), Full: !p.hasRoomLocked(),
+		ThrottledSince: p.cursor.ThrottledSince(), HeldBackSince: p.heldBackSince, NoMarker: p.noMarkerLocked(), Full: !p.hasRoomLocked(),
 		Search: p.awaitedSearchLocked(), TailDenied: p.cursor.CheckDenied(),
 	}
 	if !h.Paused && h.State != cursor.Stopped {

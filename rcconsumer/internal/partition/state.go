@@ -26,7 +26,7 @@ type State struct {
 	id    int32
 	env   *Env
 
-	turn turnState // belongs to the TurnOrder, and is guarded by its owner
+	visit visitState // belongs to the VisitOrder, and is guarded by its owner
 
 	mu sync.Mutex
 	// The rest is guarded by mu.
@@ -122,13 +122,13 @@ type State struct {
 	// logVersion grows with each new leader, reset, truncation and recreation. A ListOffsets
 	// response for the end offsets is applied only under the value of its request.
 	logVersion uint64
-	// heldSince is when an open transaction began to block the current LSO. It is zero if the
+	// heldBackSince is when an open transaction began to block the current LSO. It is zero if the
 	// LSO has reached the high watermark.
-	heldSince   time.Time
-	wait        waitState
-	hold        holdState
-	searches    searches
-	statedAudit pass.StatedAudit
+	heldBackSince time.Time
+	wait          waitState
+	hold          holdState
+	searches      searches
+	statedAudit   pass.StatedAudit
 	// startedAt is when the partition was added, or initialized by its group.
 	startedAt time.Time
 	// lastTimestamp belongs to the last record returned since the last seek, or else to a response

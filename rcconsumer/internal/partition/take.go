@@ -10,16 +10,16 @@ import (
 	"example.com/readcommitted/rcconsumer/internal/topicid"
 )
 
-// largeFetchBytes is the size of a fetch that takes up a partition's turn.
+// largeFetchBytes is the size of a fetch that takes up a partition's visit.
 const largeFetchBytes = 256 << 10
 
-// Turn describes a poll's turn at a partition.
-type Turn struct {
+// Visit describes a poll's visit at a partition.
+type Visit struct {
 	// Limit is the room that is left in the poll. Take reduces it.
 	Limit *fetchbuf.Limit
 	// Chunk is the size of the chunks to decode, if it differs from Limit.
 	Chunk fetchbuf.Limit
-	// Finishing limits the turn to the rest of the open chunk.
+	// Finishing limits the visit to the rest of the open chunk.
 	Finishing bool
 	// LeavesError keeps an error for TakeError.
 	LeavesError bool
@@ -27,17 +27,17 @@ type Turn struct {
 
 // Taken is one partition's part of a poll.
 type Taken struct {
-	Fetched kgo.FetchPartition // of all turns in the poll
+	Fetched kgo.FetchPartition // of all visits in the poll
 	TopicID topicid.ID
 
-	// After the latest turn:
+	// After the latest visit:
 	More      bool // records or an error remain, and the caller must queue the partition for polls again
 	ErrorNext bool // it has left an error, and has taken no record
 	MidChunk  bool // it ended inside a chunk
 	Few       bool // so little remains that a live partition keeps its priority
 }
 
-// Cost describes the size of a turn.
+// Cost describes the size of a visit.
 type Cost struct {
 	Resumed    bool  // it began inside a chunk
 	WireBytes  int64 // of the batches that it has begun
@@ -45,8 +45,8 @@ type Cost struct {
 }
 
 // Take adds buffered records to out, chunk by chunk, or else the error that precedes them. It
-// returns false during another poll's turn, which then reports what remains.
-func (p *State) Take(turn Turn, out *Taken) (cost Cost, ok bool) {
+// returns false during another poll's visit, which then reports what remains.
+func (p *State) Take(visit Visit, out *Taken) (cost Cost, ok bool) {
 	fp := &out.Fetched
 	parts := make([][]*kgo.Record, 0, 8)
 	if len(fp.Records) > 0 {
@@ -64,19 +64,19 @@ func (p *State) Take(turn Turn, out *Taken) (cost Cost, ok bool) {
 	before, head, delivered := p.pos.Next, p.queue.Head(), p.stats.DeliveredBytes
 	cost.Resumed = p.queue.MidChunk()
 
-	parts, cost.ChunkBytes = p.takeChunksLocked(turn, parts, fp)
+	parts, cost.ChunkBytes = p.takeChunksLocked(visit, parts, fp)
 
 	p.polling = false
 	out.TopicID = p.topicID.ID()
 	out.More = p.pollableLocked()
-	out.ErrorNext = turn.LeavesError && len(parts) == 0 && p.errorIsNextLocked()
+	out.ErrorNext = visit.LeavesError && len(parts) == 0 && p.errorIsNextLocked()
 	out.MidChunk = p.queue.MidChunk()
 	out.Few = p.queue.Bytes() <= fetchsched.FewBytes
 	cost.WireBytes = p.stats.DeliveredBytes - delivered
 	p.events.Moved = p.pos.Next != before && len(parts) == 0 // a decoded batch had no records to return
 	// A partition with a full buffer is left out of requests until this wakes its fetcher.
 	p.events.Freed = p.queue.Head() != head
-	p.events.Decode = !turn.Finishing && p.nextToDecodeLocked() != nil
+	p.events.Decode = !visit.Finishing && p.nextToDecodeLocked() != nil
 	p.unlock()
 
 	fp.Partition = p.id
@@ -84,18 +84,18 @@ func (p *State) Take(turn Turn, out *Taken) (cost Cost, ok bool) {
 	return cost, true
 }
 
-// takeChunksLocked appends the records of a turn to parts. It also returns the size of the last chunk.
-func (p *State) takeChunksLocked(turn Turn, parts [][]*kgo.Record, fp *kgo.FetchPartition) (_ [][]*kgo.Record, chunkBytes int64) {
-	limit := turn.Limit
-	maxBytes := p.env.Limits.Get().turnBytes(p.queue.Joined())
+// takeChunksLocked appends the records of a visit to parts. It also returns the size of the last chunk.
+func (p *State) takeChunksLocked(visit Visit, parts [][]*kgo.Record, fp *kgo.FetchPartition) (_ [][]*kgo.Record, chunkBytes int64) {
+	limit := visit.Limit
+	maxBytes := p.env.Limits.Get().visitBytes(p.queue.Joined())
 	delivered := p.stats.DeliveredBytes
 
 	for !limit.Reached() && !p.paused() {
 		limit.Fetched = maxBytes - (p.stats.DeliveredBytes - delivered)
 		if !p.queue.MidChunk() {
 			// The first batch is always taken, or one above the limit would block the partition forever.
-			turnIsOver := len(parts) > 0 && p.queue.NextBatchBytes() > limit.Fetched
-			if turn.Finishing || turnIsOver || !p.prepareHeadLocked(cmp.Or(turn.Chunk, *limit)) {
+			visitIsOver := len(parts) > 0 && p.queue.NextBatchBytes() > limit.Fetched
+			if visit.Finishing || visitIsOver || !p.prepareHeadLocked(cmp.Or(visit.Chunk, *limit)) {
 				break
 			}
 		}
@@ -106,7 +106,7 @@ func (p *State) takeChunksLocked(turn Turn, parts [][]*kgo.Record, fp *kgo.Fetch
 		fp.LogStartOffset = cf.LogStartOffset
 		if !cf.HasRecords() {
 			// A program may skip the records of a partition that has an error, and would lose them.
-			if len(parts) == 0 && !turn.LeavesError {
+			if len(parts) == 0 && !visit.LeavesError {
 				fp.Err = p.takeErrorLocked(cf)
 			}
 			break // an error that follows records is returned by the next poll
@@ -129,7 +129,7 @@ func (p *State) takeChunksLocked(turn Turn, parts [][]*kgo.Record, fp *kgo.Fetch
 }
 
 // TakeOne is like EndProcessing and then Take, for the next record of the open chunk. It returns
-// nil if that would need a turn.
+// nil if that would need a visit.
 func (p *State) TakeOne() *kgo.Record {
 	p.lock() // a deferred unlock would fail if a hook panics
 	if p.polling || !p.queue.MidChunk() || p.paused() {
@@ -153,7 +153,7 @@ func (p *State) TakeWithinBatch(n int, out *Taken) bool {
 	defer p.unlock()
 	cf := p.queue.Head()
 
-	// The start of a batch adds to the cost of a turn, and its end may free memory for which the fetcher waits.
+	// The start of a batch adds to the cost of a visit, and its end may free memory for which the fetcher waits.
 	// Hooks release the lock. Only Take handles those.
 	if p.polling || p.env.Hooks.wantsRecords || !p.queue.MidChunk() || !cf.Resumed || cf.Chunks[0].Counts[0] <= n || p.paused() {
 		return false

@@ -40,7 +40,7 @@ func TestTurnEnds(t *testing.T) {
 			f.p.env.Limits.Set(test.limits)
 			var out Taken
 			limit := fetchbuf.Limit{Records: test.records, Bytes: 1 << 20}
-			cost, _ := f.p.Take(Turn{Limit: &limit, Chunk: fetchbuf.Limit{Records: 1, Bytes: 1 << 20}, Finishing: test.finishing}, &out)
+			cost, _ := f.p.Take(Visit{Limit: &limit, Chunk: fetchbuf.Limit{Records: 1, Bytes: 1 << 20}, Finishing: test.finishing}, &out)
 			require.Equal(t, test.want, want{len(out.Fetched.Records), out.More, out.MidChunk})
 			require.Equal(t, test.records-test.want.records, limit.Records)
 			require.Less(t, limit.Bytes, int64(1<<20))
@@ -60,7 +60,7 @@ func TestLargeResponseTakesUpATurnAndTheNextAddsToIt(t *testing.T) {
 	f.respond(records(5, data(1, 1).Size(largeFetchBytes)), func(pr *Response) { pr.Part.HighWatermark = 7; pr.Part.LogStartOffset = 1 })
 	var out Taken
 	for turn := 1; turn <= 2; turn++ {
-		f.p.Take(Turn{Limit: &fetchbuf.Limit{Records: 9, Bytes: 1 << 20}}, &out)
+		f.p.Take(Visit{Limit: &fetchbuf.Limit{Records: 9, Bytes: 1 << 20}}, &out)
 		require.Len(t, out.Fetched.Records, turn)
 		require.Equal(t, turn == 2, out.Few)
 	}

@@ -107,11 +107,11 @@ func (p *State) Claim(now time.Time) (c WaitClaim, stays bool) {
 	}
 
 	if c.Demand != waitroom.None && !p.paused() { // a loop that pauses for each batch of records would drop them all
-		c.Held = int64(p.cursor.Wait().WaitingBytes())
+		c.Waiting = int64(p.cursor.Wait().WaitingBytes())
 	}
 	c.Step = p.stepLocked()
 	c.ReadsAhead = p.readsAheadLocked()
-	stake := c.Held
+	stake := c.Waiting
 	if c.ReadsAhead {
 		stake += aheadStake
 	}
@@ -249,7 +249,7 @@ func (p *State) accountLocked(res *pass.Result, n int) {
 	if w == nil {
 		return
 	}
-	need := turn.account.Scanned(waitroom.Response{Bytes: int64(n), Held: int64(w.WaitingBytes()), Decides: res.Next > p.cursor.Decided()})
+	need := turn.account.Scanned(waitroom.Response{Bytes: int64(n), Waiting: int64(w.WaitingBytes()), Decides: res.Next > p.cursor.Decided()})
 	if need > 0 && turn.queued {
 		p.env.Budget.RecordNeed(need)
 	}

@@ -58,10 +58,10 @@ const (
 	// sustainedRanges is the size of a run after which earlier setbacks are forgotten.
 	sustainedRanges = 32
 
-	// The wait after a setback doubles from one of these to maxHold.
-	briefHold = 2 * time.Second
-	otherHold = 10 * time.Second
-	maxHold   = 5 * time.Minute
+	// The wait after a setback doubles from one of these to maxBackoff.
+	briefBackoff = 2 * time.Second
+	otherBackoff = 10 * time.Second
+	maxBackoff   = 5 * time.Minute
 )
 
 // Gate decides when to read ahead from one broker. The zero value is ready for use. It is
@@ -213,7 +213,7 @@ func (g *Gate) End(l Limits, o Outcome, delivered int64, now time.Time) {
 		// Read-ahead has paid here, so occasional failures must not add up to a wait of minutes.
 		g.setbacks = 0
 	}
-	hold := otherHold
+	delay := otherBackoff
 	switch o {
 	case Finished:
 		g.refusals = 0
@@ -222,12 +222,12 @@ func (g *Gate) End(l Limits, o Outcome, delivered int64, now time.Time) {
 		return
 	case Idle, Failed:
 		// Neither shows that read-ahead is useless on this link, so the next run may follow soon.
-		hold = briefHold
+		delay = briefBackoff
 	case Refused:
 		// The broker may be overloaded by parallel reads, so each refusal halves the next run's connections.
 		g.refusals = min(g.refusals+1, 8)
 	case NoGain:
 	}
 	g.setbacks++
-	g.notBefore = now.Add(backoff.Exponential(g.setbacks, hold, maxHold))
+	g.notBefore = now.Add(backoff.Exponential(g.setbacks, delay, maxBackoff))
 }

@@ -9,10 +9,10 @@ const repayment = 4
 // Account measures the waits and the turns of one partition. The zero value has had none.
 type Account struct {
 	undecided int64 // read since the first waiting batch, whether it was kept or not
-	held      int64
+	waiting   int64
 	need      int64
 	slides    bool
-	unkept    int   // the latest responses in a row that have added nothing to held
+	unkept    int   // the latest responses in a row that have added nothing to waiting
 	refilling bool  // it has gone back for such batches, and has had no response since
 	decided   int64 // since its latest turn has ended
 }
@@ -20,17 +20,17 @@ type Account struct {
 // Response describes the scan of a response.
 type Response struct {
 	Bytes   int64
-	Held    int64 // the waiting batches after it
+	Waiting int64 // the waiting batches after it
 	Decides bool  // it has decided a batch
 }
 
 // Scanned applies a response. If that has ended a wait, it returns the memory which that needed.
 func (a *Account) Scanned(r Response) (need int64) {
 	a.unkept++
-	if r.Decides || r.Held > a.held {
+	if r.Decides || r.Waiting > a.waiting {
 		a.unkept = 0
 	}
-	a.held = r.Held
+	a.waiting = r.Waiting
 	a.slides = r.Decides
 	a.refilling = false
 	if !r.Decides {
@@ -38,20 +38,20 @@ func (a *Account) Scanned(r Response) (need int64) {
 		return 0
 	}
 
-	a.decided += max(0, a.undecided+r.Bytes-r.Held)
+	a.decided += max(0, a.undecided+r.Bytes-r.Waiting)
 	if a.undecided > 0 {
-		need = max(a.undecided, r.Held)
+		need = max(a.undecided, r.Waiting)
 		// One short transaction must not erase what the long ones have shown.
 		a.need = max(need, a.need-a.need/16)
 	}
-	a.undecided = r.Held
+	a.undecided = r.Waiting
 	return need
 }
 
 // Restart records that the wait begins anew, as after a seek.
 func (a *Account) Restart() {
 	a.undecided = 0
-	a.held = 0
+	a.waiting = 0
 	a.refilling = false
 }
 
@@ -60,7 +60,7 @@ func (a *Account) GaveWay() {
 	if a.need > 0 {
 		a.need = max(a.need, a.undecided)
 	}
-	a.held = 0
+	a.waiting = 0
 	a.unkept = 0
 	a.decided = 0
 }
@@ -72,7 +72,7 @@ func (a *Account) Refill() bool {
 		return false
 	}
 	a.refilling = true
-	a.undecided = a.held
+	a.undecided = a.waiting
 	a.slides = false
 	return true
 }

@@ -10,7 +10,7 @@ import (
 // grow applies responses of 1 MiB that all wait in memory.
 func (a *Account) grow(n int64) {
 	for range n {
-		a.Scanned(Response{Bytes: miB, Held: a.held + miB})
+		a.Scanned(Response{Bytes: miB, Waiting: a.waiting + miB})
 	}
 }
 
@@ -32,10 +32,10 @@ func TestTurnEndsOnceItHasRepaidItsWait(t *testing.T) {
 	var a Account
 	a.grow(3)
 	for range 3*repayment - 1 {
-		a.Scanned(Response{Bytes: miB, Held: 3 * miB, Decides: true})
+		a.Scanned(Response{Bytes: miB, Waiting: 3 * miB, Decides: true})
 		require.False(t, a.EndTurn(3*miB))
 	}
-	a.Scanned(Response{Bytes: miB, Held: 3 * miB, Decides: true})
+	a.Scanned(Response{Bytes: miB, Waiting: 3 * miB, Decides: true})
 	require.True(t, a.EndTurn(3*miB))
 	require.False(t, a.EndTurn(0))
 }
@@ -44,7 +44,7 @@ func TestSecondResponseWithoutRoomEndsTheRefills(t *testing.T) {
 	var a Account
 	a.grow(2)
 	for _, refills := range []bool{true, false, false} {
-		a.Scanned(Response{Bytes: miB, Held: 2 * miB})
+		a.Scanned(Response{Bytes: miB, Waiting: 2 * miB})
 		require.Equal(t, refills, a.Refill())
 	}
 }

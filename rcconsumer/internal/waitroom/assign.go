@@ -36,10 +36,10 @@ const (
 
 // Claim describes a partition in the queue. All sizes are in bytes.
 type Claim struct {
-	Demand Demand
-	Held   int64 // its waiting batches
-	Queued int64 // its records that polls can take, which will free their memory
-	Step   int64 // the size of an ordinary response for it
+	Demand  Demand
+	Waiting int64 // its waiting batches
+	Queued  int64 // its records that polls can take, which will free their memory
+	Step    int64 // the size of an ordinary response for it
 	// Need is the memory that its recent waits have taken, or 0 if it has had none.
 	Need int64
 	// Slides is set if its latest response has also decided batches, as if transactions overlap.
@@ -90,13 +90,13 @@ const (
 // Wants returns the bytes by which the wait will probably grow, and whether that is more than a guess.
 func (c *Claim) Wants(typical int64) (bytes int64, known bool) {
 	need := c.Need
-	if need == 0 && c.Held < typical {
+	if need == 0 && c.Waiting < typical {
 		need = typical
 	}
-	if need == 0 || c.Held > need+c.Step {
+	if need == 0 || c.Waiting > need+c.Step {
 		return unknownSteps * c.Step, need > 0
 	}
-	return max(0, need-c.Held) + c.Step, true
+	return max(0, need-c.Waiting) + c.Step, true
 }
 
 // Assign returns a grant for each claim of the queue. wanted is the room that the turns will probably take.
@@ -157,7 +157,7 @@ func admit(queue []Claim, grants []Grant, room Room) (wanted, spare int64) {
 		case c.Demand == Urgent:
 		case first, c.Leads:
 			first = false
-		case wants <= free, known && wants <= free+later && (c.Held+wants <= needed || c.ReadsAhead):
+		case wants <= free, known && wants <= free+later && (c.Waiting+wants <= needed || c.ReadsAhead):
 			// On a guess, no other partition drops its batches: this one might soon have to drop its own.
 		default:
 			continue
@@ -180,7 +180,7 @@ func admit(queue []Claim, grants []Grant, room Room) (wanted, spare int64) {
 // droppable returns the bytes that the partition can give up for an earlier one.
 func (c *Claim) droppable() int64 {
 	if c.Demand == Turn || c.Demand == None {
-		return c.Held
+		return c.Waiting
 	}
 	return 0
 }

@@ -14,14 +14,14 @@ const miB = 1 << 20
 
 // claim has sizes in MiB.
 func claim(d Demand, held, need int64) Claim {
-	return Claim{Demand: d, Held: held * miB, Need: need * miB, Step: miB}
+	return Claim{Demand: d, Waiting: held * miB, Need: need * miB, Step: miB}
 }
 
 // roomFor has a capacity of 64 MiB, and no records.
 func roomFor(queue []Claim) Room {
 	free := int64(64 * miB)
 	for _, c := range queue {
-		free -= c.Held
+		free -= c.Waiting
 	}
 	return Room{Now: free, Polled: free, Empty: free, Capacity: 64 * miB}
 }
@@ -98,7 +98,7 @@ func TestRandomQueuesAdvanceWithinTheRoom(t *testing.T) {
 		for i, g := range grants {
 			require.False(t, g.Turn && (g.Drops || g.Postponed || queue[i].Demand == None), "seed %d", seed)
 			if g.Drops {
-				free += queue[i].Held
+				free += queue[i].Waiting
 			}
 			if !g.Skims {
 				free -= g.Bytes

@@ -68,7 +68,7 @@ func (p *Pool) NewMember() *Member { return &Member{pool: p} }
 
 // Request describes the waits of a consumer.
 type Request struct {
-	Held, Wanted int64
+	Waiting, Wanted int64
 	// Released is the bytes of all consumers that have waited, and still take room.
 	Released int64
 	// Cramped is set if the pool, and not the consumer's own limit, lacks the memory for its next response.
@@ -82,7 +82,7 @@ func (m *Member) Ask(r Request) (turn, drops bool) {
 	room, first, distant := m.enqueue(r)
 	window := max(usageWindow, 3*time.Duration(m.took.Load())) // the others' responses are as slow as its own
 	idle := m.usage.below(minUsage, r.Now, time.Duration(m.pool.awaited.Load()), window)
-	fits := (first || r.Held+r.Wanted <= room) && !r.Cramped
+	fits := (first || r.Waiting+r.Wanted <= room) && !r.Cramped
 	switch {
 	case m.state == impatient:
 	case fits:
@@ -97,7 +97,7 @@ func (m *Member) Ask(r Request) (turn, drops bool) {
 	}
 	// Without the second case, one pause of the broker would end all turns for good: the impatient take the room.
 	m.leads.Store(m.state == admitted || (m.state == impatient && r.Released <= m.pool.limit/2))
-	return m.state != waiting, m.state == waiting && !first && r.Held > room
+	return m.state != waiting, m.state == waiting && !first && r.Waiting > room
 }
 
 // enqueue returns the room that the earlier members leave.
@@ -105,7 +105,7 @@ func (m *Member) enqueue(r Request) (room int64, first, distant bool) {
 	p := m.pool
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	m.bytes = r.Held + r.Wanted
+	m.bytes = r.Waiting + r.Wanted
 	m.roundTrip = r.RoundTrip
 	at := slices.Index(p.queue, m)
 	if at < 0 {

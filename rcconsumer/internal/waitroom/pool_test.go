@@ -24,7 +24,7 @@ func asks(m *Member, r Request) bool {
 
 func TestMemberWaitsForAnEarlierOne(t *testing.T) {
 	first, second, r := twoMembers(t)
-	r.Held = 20 * miB
+	r.Waiting = 20 * miB
 	turn, drops := second.Ask(r)
 	require.True(t, !turn && drops)
 	require.True(t, asks(first.pool.NewMember(), Request{Wanted: miB, Now: r.Now}), "a short wait passes")

@@ -38,10 +38,10 @@ func (t *tail) scan(scanner *pass.Scanner, fetched *leader.Fetched, replicaFetch
 	}
 	o := listed
 	if !t.dated {
-		o.Hold = pass.Hold{Below: t.lso, ReplicaFetchBytes: replicaFetchBytes}
+		o.Withhold = pass.Withhold{Below: t.lso, ReplicaFetchBytes: replicaFetchBytes}
 	}
 	if t.doubt != nil {
-		o.Hold.Outcomes = &t.doubt.outcomes
+		o.Withhold.Outcomes = &t.doubt.outcomes
 		o.Undecided = t.doubt.undecided
 		t.doubt.undecided = pass.Undecided{}
 	}
