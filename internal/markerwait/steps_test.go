@@ -8,6 +8,7 @@ import (
 	"example.com/readcommitted/batchdecode"
 	"example.com/readcommitted/internal/markerwait"
 	"example.com/readcommitted/internal/pass"
+	"example.com/readcommitted/internal/stated"
 	"example.com/readcommitted/internal/testkit/batchtest"
 )
 
@@ -69,6 +70,19 @@ func TestLookAheadWithRecordsCountsAsAMiss(t *testing.T) {
 	w.receive(batchtest.Commit(3, 7))
 	w.receive(plainAt(1), plainAt(2), batchtest.Commit(3, 7), txnAt(4, 7))
 	require.Equal(t, 1, w.empty(), "the next transaction has its own count")
+}
+
+// The entry covers two transactions, and the log has ended without the marker of only the first.
+func TestMissLetsNoEntryDecideTheNextTransaction(t *testing.T) {
+	w := newWaitReader(ampleRoom)
+	w.entries = []stated.Outcome{{ProducerID: 7, Last: 9, Committed: true}}
+	w.receive(txnAt(0, 7))
+	w.empty()
+	require.Equal(t, 1, w.empty())
+
+	require.Empty(t, bases(w.receive(txnAt(0, 7), batchtest.Abort(1, 7), txnAt(2, 7))))
+	require.Empty(t, bases(w.receive(batchtest.Abort(3, 7))))
+	require.EqualValues(t, 4, w.next)
 }
 
 func TestEmptyResponseEndsTheWaitForARemovedBatch(t *testing.T) {

@@ -169,7 +169,7 @@ func (w *Wait) judge(sb *batchRun, fresh bool, res *Result) int {
 			decided = t != nil && sb.judgeUnstable(i, t)
 		case t != nil:
 			decided = w.judgeEnded(sb, i, t, fresh, res)
-		case open && w.misses > 0 && sb.Headers[i].ProducerID == w.head.ProducerID: // the log ends without its marker
+		case open && w.missesMarkerOf(&sb.Headers[i]):
 			decided = sb.useStated(w.stated, i, res)
 		case open:
 			decided = w.judgeOpen(sb, i, fresh, res)
@@ -179,6 +179,16 @@ func (w *Wait) judge(sb *batchRun, fresh bool, res *Result) int {
 		}
 	}
 	return len(sb.Headers)
+}
+
+// missesMarkerOf reports whether the log has ended without the marker of an open transaction. The producer's next one
+// has had no miss yet, so an entry must not decide it before its marker.
+func (w *Wait) missesMarkerOf(h *abortset.Batch) bool {
+	if w.misses == 0 || h.ProducerID != w.head.ProducerID {
+		return false
+	}
+	_, stillOpen := w.ledger.find(&w.head)
+	return stillOpen
 }
 
 // judgeUnstable decides batch i of a look-ahead, if the end of its transaction t is beyond doubt.

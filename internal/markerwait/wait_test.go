@@ -11,6 +11,7 @@ import (
 
 	"example.com/readcommitted/internal/markerwait"
 	"example.com/readcommitted/internal/pass"
+	"example.com/readcommitted/internal/stated"
 	"example.com/readcommitted/internal/testkit/batchtest"
 	"example.com/readcommitted/internal/testkit/testseed"
 )
@@ -121,6 +122,7 @@ type waitReader struct {
 	audit        pass.Audit
 	scanner      pass.Scanner
 	in           markerwait.Input
+	entries      []stated.Outcome
 	next         int64
 	fetched      int // bytes
 	usedUnstable int // responses
@@ -131,7 +133,7 @@ type waitReader struct {
 }
 
 func (w *waitReader) options() pass.Options {
-	return pass.Options{Offset: w.next, Wait: &w.wait, Audit: &w.audit, Input: w.in}
+	return pass.Options{Offset: w.next, Wait: &w.wait, Audit: &w.audit, Input: w.in, Stated: w.entries}
 }
 
 func (w *waitReader) settle() pass.Result {
