@@ -38,7 +38,7 @@ type Past struct {
 	leaderEpoch            int32
 
 	// proof has the offsets that a read needs to see how the transaction of their first batch has ended. That end is not
-	// in doubt, only far, so no limit may cut a later read of them short.
+	// in doubt, only far. So a later read of them ignores MaxBytes, and its time counts only at pace AtEnd.
 	proof span
 }
 

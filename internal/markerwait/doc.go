@@ -22,18 +22,21 @@
 // A batch without a marker leads from nothingWaits to buffering, and a lack of room on to skimming. At the LSO, either
 // leads to lookingAhead. A limited wait needs the lists of a transaction's first bytes, and goes back for them in
 // listing if only a look-ahead has read those. Each state leads to nothingWaits once head is decided and no batch waits
-// behind it, or once head must be fetched again. Wait.readOn chooses the state.
+// behind it, or once head must be fetched again. Wait.readOn chooses the state, and Wait.Refill can end a skim.
 //
 // # What ends a wait
 //
 //	event                                     finite limit             infinite limit
 //	the producer's next marker                the marker decides       the same
 //	MaxBytes, MaxTime, or an unusable batch   the lists decide         it goes on
-//	the end of the log, without the marker    as above, and a warning  it goes on; see Missing
+//	the end of the log, without the marker    the lists decide if one  it goes on; see Missing
+//	                                          has it, else at a limit
 //	a sign that the marker is lost            the lists decide         Undecidable
 //	proof that it was never written           Undecidable              the same
 //
-// An operator's entry replaces the verdict of the lists, or Undecidable, but never a marker.
+// At an Undecidable batch, the caller holds the partition. If the lists have already decided a part of its transaction,
+// that is too late, and they decide the rest. An entry is an outcome that an operator has stated. It replaces the
+// verdict of the lists, or Undecidable, but never a marker.
 //
 // # When a batch is read again
 //

@@ -17,8 +17,9 @@ import (
 //	              |---------|                       |
 //	              ReplicaFetchBytes                 MaxBytes, or MaxTime
 //
-// A replica that has caught up can omit the transaction from the lists of its first ReplicaFetchBytes; see
-// [abortset.Doubt]. So those bytes are read in any case, and every list counts for all batches that wait.
+// A replica that has caught up can omit the transaction from the lists of its first ReplicaFetchBytes, which it has
+// appended together with an earlier marker; see [abortset.Doubt]. So those bytes are read in any case, and every list
+// counts for all batches that wait.
 
 // The limits of a wait, from a transaction's first waiting batch.
 const (
@@ -45,9 +46,9 @@ type txnWait struct {
 	began   time.Duration
 	started bool
 
-	unmarked bool // a later response has reached the end of the log without its marker
-	reported bool // a list has omitted it, and another has not
-	decided  bool // the lists have decided some of its batches
+	reachedLogEnd bool // a later response has reached the end of the log without its marker
+	reported      bool // a list has omitted it, and another has not
+	decided       bool // the lists have decided some of its batches
 }
 
 func (t *txnWait) contains(h *abortset.Batch) bool {
@@ -195,7 +196,7 @@ func (l *waitLimit) all(yield func(*txnWait) bool) {
 // observeList: a broker reads that offset before the records, so the response that begins a wait may have an old one.
 func (l *waitLimit) observeEnd(highWatermark int64) {
 	for t := range l.all {
-		t.unmarked = t.unmarked || (l.finite && t.started && !t.ended && t.end >= highWatermark)
+		t.reachedLogEnd = t.reachedLogEnd || (l.finite && t.started && !t.ended && t.end >= highWatermark)
 	}
 }
 
@@ -258,7 +259,7 @@ func (w *Wait) await(h *abortset.Batch) *txnWait {
 		t.end = seen
 		t.bytes = 0
 		t.started = false
-		t.unmarked = false
+		t.reachedLogEnd = false
 	}
 	t.end = max(t.end, seen)
 	t.last = max(t.last, h.LastOffset)

@@ -20,7 +20,7 @@ func (w *Wait) LooksAhead() bool { return w != nil && w.state == lookingAhead }
 
 // WantsLookAhead reports whether a batch waits, and only a request at read_uncommitted can find its marker now.
 func (w *Wait) WantsLookAhead() bool {
-	if !w.Pending() || w.in.NoLookAhead || w.hasStableRecords(w.FetchOffset(0)) {
+	if !w.Pending() || w.hasStableRecords(w.FetchOffset(0)) {
 		return false
 	}
 	t := w.limit.find(&w.head)

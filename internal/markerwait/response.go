@@ -18,7 +18,7 @@ import (
 const (
 	// These bound the room for the outcomes of a partition; see txnLedger.trim.
 	minLedgerBytes, maxLedgerBytes = 32 << 10, 1 << 20
-	// rereadMisses is the number of misses after which head is read again, in case it has been deleted.
+	// After the first miss, and then after every rereadMisses, head is read again in case it has been deleted.
 	rereadMisses = 64
 )
 
@@ -235,7 +235,7 @@ type listedResponse struct {
 func (w *Wait) observe(r *listedResponse) {
 	if r.from > w.ledger.seen {
 		// A seek has skipped offsets, which may have the markers of the open transactions. Those would be matched with
-		// later markers, and a seek back could find a healthy log undecidable.
+		// later markers, and a seek back would find false contradictions in a healthy log.
 		w.ledger.restart(r.from)
 	}
 
@@ -252,7 +252,7 @@ func (w *Wait) hasStableRecords(offset int64) bool {
 
 // mayLookAhead reports whether a look-ahead could find the marker of a transaction.
 func (w *Wait) mayLookAhead(t *txnWait) bool {
-	return !w.in.NoLookAhead && !w.in.HidesMarkers && (!t.unmarked || w.ledger.seen < w.in.HighWatermark)
+	return !w.in.NoLookAhead && !w.in.HidesMarkers && (!t.reachedLogEnd || w.ledger.seen < w.in.HighWatermark)
 }
 
 // readOn chooses the state in which head waits.

@@ -82,7 +82,7 @@ func TestMissLetsNoEntryDecideTheNextTransaction(t *testing.T) {
 
 	require.Empty(t, bases(w.receive(txnAt(0, 7), batchtest.Abort(1, 7), txnAt(2, 7))))
 	require.Empty(t, bases(w.receive(batchtest.Abort(3, 7))))
-	require.EqualValues(t, 4, w.next)
+	require.EqualValues(t, 3, w.next, "the marker has dropped the copy")
 }
 
 func TestEmptyResponseEndsTheWaitForARemovedBatch(t *testing.T) {
@@ -282,6 +282,7 @@ func TestBookmarkAppliesOnlyToTheTransactionThatWasOpen(t *testing.T) {
 
 	w = goBack()
 	w.receive(log[1:]...)
+	w.empty() // frees the waits
 	w.wait.ForgetEnded(func(int64) bool { return true })
 	require.Zero(t, w.wait.Bytes(), "the bookmark has been passed")
 }

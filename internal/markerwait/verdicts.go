@@ -103,7 +103,7 @@ func (w *Wait) observeAgain(fresh *batchRun, r *listedResponse) {
 // headWaits reports whether to read on for head, whose transaction is open. Otherwise it must be fetched again.
 func (w *Wait) headWaits() bool {
 	t := w.await(&w.head)
-	if t.unmarked && w.ledger.gapFollows(&w.head) && w.reads.begin(compactedHead, w.head.LastOffset, span{t.first, t.last + 1}) {
+	if t.reachedLogEnd && w.ledger.gapFollows(&w.head) && w.reads.begin(compactedHead, w.head.LastOffset, span{t.first, t.last + 1}) {
 		return false
 	}
 	return w.copyReadsOn(t) || !w.limitReached(&w.head, t)
@@ -215,7 +215,7 @@ func (w *Wait) judgeOpen(sb *batchRun, i int, fresh bool, res *Result) (decided 
 		t.decided = true
 		return true
 	}
-	if t.unmarked && !t.decided {
+	if t.reachedLogEnd && !t.decided {
 		w.warn(&Undecidable{Batch: *h, Reason: "the log ends without its marker"}, res)
 	}
 	if !t.decided && !w.in.HidesMarkers && sb.Verdicts[i] != abortset.Drop && !t.named(h) {
@@ -251,7 +251,7 @@ func (w *Wait) judgeEnded(sb *batchRun, i int, t *txn, fresh bool, res *Result) 
 	case t.ending == markerGone:
 		// The batch still has records, so the replica lacks its marker. The next case would take it for
 		// committed if the list omits it, and could return aborted records.
-		return w.judgeUnmarked(sb, i, t, res)
+		return w.judgeMarkerGone(sb, i, t, res)
 	case verdict == sb.Verdicts[i]:
 		// The list and the marker agree, which is enough even across an offset gap. The cases below are for
 		// disagreements, and would stop a compacted partition or report a false anomaly.
@@ -286,8 +286,8 @@ func (w *Wait) listsConfirm(sb *batchRun, i int, t *txn) bool {
 	}
 }
 
-// judgeUnmarked decides batch i of a transaction that has ended as markerGone.
-func (w *Wait) judgeUnmarked(sb *batchRun, i int, t *txn, res *Result) (decided bool) {
+// judgeMarkerGone decides batch i of a transaction that has ended as markerGone.
+func (w *Wait) judgeMarkerGone(sb *batchRun, i int, t *txn, res *Result) (decided bool) {
 	if sb.useStated(w.stated, i, res) {
 		return true
 	}
@@ -360,7 +360,7 @@ func (w *Wait) warn(u *Undecidable, res *Result) {
 	}
 }
 
-// gapFollows reports whether a copy of an open transaction's batch is useless, because it must be read again.
+// gapFollows reports whether an offset gap after an open transaction's batch may hide a marker that compaction has removed.
 func (w *Wait) gapFollows(h *abortset.Batch) bool {
 	return !w.in.HidesMarkers && w.ledger.gapFollows(h)
 }

@@ -14,7 +14,8 @@ const (
 	// buffering reads on after the waiting batches, and adds to them. Without room it leads to skimming,
 	// and at the LSO to lookingAhead.
 	buffering
-	// skimming reads on after the last batch seen, and keeps only outcomes. It lasts until no batch waits, or the LSO.
+	// skimming reads on after the last batch seen, and keeps only outcomes. It lasts until no batch waits, the LSO, or
+	// Refill.
 	skimming
 	// lookingAhead reads on at read_uncommitted, which reaches the high watermark.
 	lookingAhead
@@ -71,6 +72,7 @@ func (w *Wait) Drop() {
 	w.DropUnstable()
 }
 
+// dropWaiting leaves the buffers of the copies to the garbage collector.
 func (w *Wait) dropWaiting() {
 	w.state = nothingWaits
 	w.waiting = nil
@@ -85,5 +87,6 @@ func (w *Wait) Forget(decided int64) {
 	w.limit.restart(decided)
 }
 
-// GiveUp ends a limited wait that is pending, because no response gets beyond its fetch offset. Call Settle next.
+// GiveUp lets the lists decide a wait that is pending, whatever its limit, because no response gets beyond its fetch
+// offset. Call Settle next.
 func (w *Wait) GiveUp(decided int64) { w.limit.trustedBelow = w.FetchOffset(decided) }
