@@ -169,10 +169,8 @@ func (w *Wait) judge(sb *batchRun, fresh bool, res *Result) int {
 			decided = t != nil && sb.judgeUnstable(i, t)
 		case t != nil:
 			decided = w.judgeEnded(sb, i, t, fresh, res)
-		case open && w.missesMarkerOf(&sb.Headers[i]):
-			decided = sb.useStated(w.stated, i, res)
 		case open:
-			decided = w.judgeOpen(sb, i, fresh, res)
+			decided = (w.missesMarkerOf(&sb.Headers[i]) && sb.useStated(w.stated, i, res)) || w.judgeOpen(sb, i, fresh, res)
 		}
 		if !decided {
 			return i

@@ -264,8 +264,14 @@ func (s *backwardSearch) consume(fetched *leader.Fetched) error {
 func (w *window) add(fetched *leader.Fetched, uncommitted bool) error {
 	// This scan keeps the batches that a marker of a later response may commit.
 	res := new(pass.Scanner).Scan(pass.Options{Offset: w.Next, ReadUncommitted: true}, fetched.RecordBatches, nil)
+	from := w.Next
+	if len(res.Kept) > 0 && res.Kept[0].Batch.BaseOffset() < w.start {
+		// The window gets all records of its first batch. Otherwise earlier ones would seem to end in an offset gap.
+		w.start = max(w.LogStart, min(w.start, leader.FirstOffset(res.Kept[0].Batch)))
+		from = w.start
+	}
 	if !uncommitted {
-		response, err := pass.Headers(w.Next, fetched.RecordBatches, fetched.AbortedTransactions)
+		response, err := pass.Headers(from, fetched.RecordBatches, fetched.AbortedTransactions)
 		if len(response.Headers) == 0 {
 			return err
 		}
@@ -286,12 +292,8 @@ func (w *window) add(fetched *leader.Fetched, uncommitted bool) error {
 	return res.Err
 }
 
-// addRecords extends the window to all records of its first batch. It decodes only a batch from which compaction has
-// removed records, or one of an old format.
+// addRecords decodes only a batch from which compaction has removed records, or one of an old format.
 func (w *window) addRecords(k pass.Kept) {
-	if k.Batch.BaseOffset() < w.start {
-		w.start = max(w.LogStart, min(w.start, leader.FirstOffset(k.Batch)))
-	}
 	add := func(first, end int64) {
 		first = max(first, w.start)
 		end = min(end, w.End)
@@ -333,7 +335,7 @@ func (s *backwardSearch) endWindow() {
 
 func (s *backwardSearch) count(w *window) {
 	for _, run := range slices.Backward(w.records) {
-		if s.missing == 0 || s.replay.dropped[run.batch] {
+		if _, dropped := slices.BinarySearch(s.replay.dropped, run.batch); dropped || s.missing == 0 {
 			continue
 		}
 		if run.err != nil {

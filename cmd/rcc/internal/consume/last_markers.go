@@ -35,8 +35,8 @@ type replay struct {
 	// For the current window:
 	wait         *markerwait.Wait
 	decided, end int64
-	dropped      map[int64]bool // by a batch's last offset
-	used         int            // the leading responses that the wait has needed
+	dropped      []int64 // the last offsets of aborted batches, in order
+	used         int     // the leading responses that the wait has needed
 
 	// committed returns the outcome of a batch at which the consumer would be held.
 	committed func(*markerwait.Undecidable) bool
@@ -76,7 +76,7 @@ func (r *replay) begin(wait *markerwait.Wait, w *window, end int64) {
 	r.wait = wait
 	r.decided = w.start
 	r.end = end
-	r.dropped = make(map[int64]bool)
+	r.dropped = r.dropped[:0]
 	r.used = 0
 	r.advance()
 }
@@ -103,8 +103,8 @@ func (r *replay) take(res markerwait.Result) {
 	r.decided = res.Next
 	for _, d := range res.Decided {
 		for i, verdict := range d.Verdicts {
-			if verdict == abortset.Drop {
-				r.dropped[d.Headers[i].LastOffset] = true
+			if h := &d.Headers[i]; verdict == abortset.Drop && h.BaseOffset < r.end {
+				r.dropped = append(r.dropped, h.LastOffset)
 			}
 		}
 	}

@@ -186,6 +186,27 @@ func TestLastCountsWhatTheConsumerReturns(t *testing.T) {
 	}
 }
 
+func TestLastEndsWhereTheConsumerWouldWaitForever(t *testing.T) {
+	kafkatest.Virtual(t, kafkatest.Config{}, func(t *testing.T, c *kafkatest.Cluster) {
+		l := markerLog{log: batchtest.Log{batchtest.Data(0, 3).Txn(unlisted), batchtest.Data(4, 4).Txn(5)}, until: 4, lso: 4}
+		l.serve(t, c)
+		_, rng := l.findLast(t, c, requireMarkers, 2)
+		require.EqualValues(t, 2, rng.from)
+	})
+}
+
+// The first window begins at offset 8. Across a gap, the wrong list would decide.
+func TestLastSeesNoGapWhereAWindowBeginsInACompactedBatch(t *testing.T) {
+	kafkatest.Virtual(t, kafkatest.Config{}, func(t *testing.T, c *kafkatest.Cluster) {
+		l := markerLog{until: 11, lso: 11, log: batchtest.Log{
+			batchtest.Data(0, 3).Txn(listed).Size(20_000), batchtest.Data(4, 9).Txn(listed).Keep(4, 9).Size(20_000), batchtest.Commit(10, listed),
+		}}
+		l.serve(t, c)
+		spec, rng := l.findLast(t, c, limitedWait, 3)
+		require.Equal(t, []int64{3, 4, 9}, consumeRange(t, c, spec, rng))
+	})
+}
+
 func TestLookAheadOfLastIsLimited(t *testing.T) {
 	const mib = 1 << 20
 	// The aborted records make the search take many windows. Five of those have a transaction without a marker.
