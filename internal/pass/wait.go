@@ -46,20 +46,12 @@ func (r *Result) takeDecided(o *Options) {
 	r.Err = r.Wait.Err
 	for i := range r.Wait.Decided {
 		d := &r.Wait.Decided[i]
-		kept, aborted := len(r.Kept), len(r.Aborted)
 		appendTo(&d.Batches, o, r)
 		checkStated(&d.Batches, o, r)
 		if d.MayBeWrong && o.Audit != nil {
 			auditInto(&d.Batches, o.Audit, r)
 		}
-
-		switch {
-		case len(r.Kept) > kept:
-			o.Memory.Keep(d.Buffer)
-		case len(r.Aborted) > aborted:
-			// No limit counts aborted batches, so a buffered response must not keep them. The garbage collector frees this copy.
-			d.Buffer.Retain()
-		}
+		o.Memory.Keep(d.Buffer)
 		d.Buffer.Release()
 	}
 	r.Wait.Decided = nil // it refers to the scanner's memory

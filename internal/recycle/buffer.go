@@ -5,6 +5,7 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
+	"weak"
 )
 
 // classBits divides each power of two into 16 size classes, so that a buffer
@@ -25,7 +26,7 @@ type Buffer struct {
 	list  *List[Buffer]
 
 	mu   sync.Mutex
-	kept []*Buffer // see Keep
+	kept []weak.Pointer[Buffer] // see Keep
 }
 
 // Get returns a buffer of size bytes with undefined contents and one reference.
@@ -55,12 +56,15 @@ func (b *Buffer) Copy(src []byte) ([]byte, *Buffer) {
 
 // Keep adds a reference to other, which lasts as long as any to b. If b is nil, it lasts forever. The caller must
 // have a reference to both.
+//
+// That prevents only the reuse of other, and not its collection. A consumer has a reference to its latest response until
+// its next poll, which would otherwise keep a whole transaction in memory that no limit counts.
 func (b *Buffer) Keep(other *Buffer) {
 	other.Retain()
 	if b != nil && other != nil {
 		b.mu.Lock()
 		defer b.mu.Unlock()
-		b.kept = append(b.kept, other)
+		b.kept = append(b.kept, weak.Make(other))
 	}
 }
 
@@ -77,7 +81,7 @@ func (b *Buffer) Release() {
 		return
 	}
 	for _, other := range b.kept {
-		other.Release()
+		other.Value().Release()
 	}
 	b.kept = nil
 	Poison(b.Bytes)

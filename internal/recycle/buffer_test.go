@@ -56,6 +56,19 @@ func TestKeptCopyLastsAsLongAsItsKeepers(t *testing.T) {
 	require.Same(t, buffer, pool.Get(int32(len(copied))))
 }
 
+func TestKeeperKeepsNoCopyInMemory(t *testing.T) {
+	var pool Buffers
+	keeper := pool.Get(10)
+	copied, buffer := keeper.Copy(make([]byte, 1000))
+	memory := weak.Make(&copied[0])
+	keeper.Keep(buffer)
+	buffer.Release()
+
+	runtime.GC()
+	require.Nil(t, memory.Value())
+	keeper.Release()
+}
+
 func TestCopyThatNilKeepsIsNeverReused(t *testing.T) {
 	var pool Buffers
 	copied, buffer := pool.Get(10).Copy([]byte("waiting batches"))
