@@ -130,6 +130,7 @@ func TestRealOwnCommitsNeverStop(t *testing.T) {
 		},
 		"an upgrade after aborted data": func(b *bank) {
 			b.abort()
+			b.kafka.WaitLSO(b.t, b.topic, 0, 13) // a record that overtook the marker would be below the commit
 			b.commitAsOther(0, 13)
 		},
 		"a restore after an upgrade": func(b *bank) {
