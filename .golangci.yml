@@ -53,26 +53,28 @@ linters:
         # A released adapter must build with a newer library, whose other internal packages may change.
         adapters-use-stable-api:
           list-mode: lax
-          files: ["${config-path}/{rckafkago,rcprom}/**", "!$test"]
+          files: ["${config-path}/{rckafkago,rcpostgres,rcprom}/**", "!$test"]
           allow:
             - example.com/readcommitted/internal/broker$
+            - example.com/readcommitted/internal/kgovalue$
           deny:
             - pkg: example.com/readcommitted/internal/
-              desc: only internal/broker stays compatible between releases
+              desc: only internal/broker and internal/kgovalue stay compatible between releases
         # The public API is enough to build a framework on the consumer.
         worker-uses-public-api:
           list-mode: lax
           files: ["${config-path}/rcworker/**", "!$test"]
           allow:
+            - example.com/readcommitted/internal/kgovalue$ # typed access to the public OptValue
             - example.com/readcommitted/internal/progress$ # the worker's own format, which rcc reads too
             - example.com/readcommitted/internal/topicname$ # the identity that CommitRecords and EndAfter document
           deny:
             - pkg: example.com/readcommitted/internal/
               desc: use the public API of rcconsumer
-        # An example still builds when it is copied to another module, and the sink with a newer library.
+        # An example still builds when it is copied to another module.
         examples-use-public-api:
           list-mode: lax
-          files: ["${config-path}/{examples,rcpostgres}/**", "!$test"]
+          files: ["${config-path}/examples/**", "!$test"]
           deny:
             - { pkg: example.com/readcommitted/internal/, desc: use the public API }
             - { pkg: example.com/readcommitted/examples/, desc: each example stands alone }
@@ -80,7 +82,7 @@ linters:
         independent-checker:
           list-mode: lax
           files:
-            - "${config-path}/{conformance,internal/broker,internal/escape,internal/fetchsize}/**"
+            - "${config-path}/{conformance,internal/broker,internal/escape,internal/fetchsize,internal/kgovalue}/**"
             - "!**/harnesstest/*.go"
             - "!$test"
           allow:
@@ -88,6 +90,7 @@ linters:
             - example.com/readcommitted/internal/broker$
             - example.com/readcommitted/internal/escape$
             - example.com/readcommitted/internal/fetchsize$
+            - example.com/readcommitted/internal/kgovalue$
           deny:
             - pkg: example.com/readcommitted/
               desc: the checker shares no code that parses or filters batches with the consumer

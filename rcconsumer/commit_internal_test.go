@@ -180,6 +180,7 @@ func TestOffsetOfALostPartitionIsNoFailureForHealth(t *testing.T) {
 	p.Revoke(true)
 	req, resp := commitRequestAt(10), kmsg.NewPtrOffsetCommitResponse()
 	cr.keepOwned(req)
+	cm.sending.Store(cr) // as the pre-commit function does
 
 	cr.onResponse(func(*Consumer, *kmsg.OffsetCommitRequest, *kmsg.OffsetCommitResponse, error) {})(nil, req, resp, nil)
 	require.ErrorIs(t, firstCommitError(resp), kerr.RebalanceInProgress)

@@ -13,8 +13,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"example.com/readcommitted/internal/kgovalue"
 	"example.com/readcommitted/rcconsumer/internal/backoff"
-	"example.com/readcommitted/rcconsumer/internal/kgoopt"
 	"example.com/readcommitted/rcconsumer/internal/monitor"
 	"example.com/readcommitted/rcconsumer/internal/notify"
 	"example.com/readcommitted/rcconsumer/internal/partition"
@@ -33,15 +33,15 @@ const (
 )
 
 func commitModeOf(cl *kgo.Client) commitMode {
-	marks := kgoopt.Value[bool](cl, kgo.AutoCommitMarks)
+	marks := kgovalue.AutoCommitMarks.Of(cl)
 	switch {
-	case marks && kgoopt.Value[string](cl, kgo.TransactionalID) != "":
+	case marks && kgovalue.TransactionalID.Of(cl) != "":
 		return commitMarksManual
-	case kgoopt.Value[string](cl, kgo.TransactionalID) != "": // disables auto-commit, as in kgo
+	case kgovalue.TransactionalID.Of(cl) != "": // disables auto-commit, as in kgo
 		return commitTransactional
-	case kgoopt.Value[bool](cl, kgo.DisableAutoCommit):
+	case kgovalue.DisableAutoCommit.Of(cl):
 		return commitManual
-	case kgoopt.Value[bool](cl, kgo.GreedyAutoCommit):
+	case kgovalue.GreedyAutoCommit.Of(cl):
 		return commitGreedy
 	case marks:
 		return commitMarks
@@ -61,6 +61,7 @@ type committer struct {
 	explicitInFlight int // auto-commit is suspended while this is positive
 	oldMarks         backoff.LogLimiter
 
+	sending  atomic.Pointer[commitRequest] // from its pre-commit function until its response
 	failures monitor.SharedStreak
 	verifier commitVerifier
 	// followsAll is set once the application has committed for all topics; see manual_starts.go.

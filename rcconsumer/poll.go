@@ -10,6 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"example.com/readcommitted/internal/broker"
+	"example.com/readcommitted/internal/kgovalue"
 	"example.com/readcommitted/rcconsumer/internal/notify"
 	"example.com/readcommitted/rcconsumer/internal/partition"
 )
@@ -411,14 +412,20 @@ func (c *Consumer) forwardGroupErrors(ctx context.Context) {
 		if ctx.Err() != nil || c.cl.Context().Err() != nil {
 			return
 		}
-		c.pollQueue.addGroupErrors(c.withoutMetadataErrors(errs))
+		c.pollQueue.addGroupErrors(c.groupErrorsIn(errs))
 	}
 }
 
-// withoutMetadataErrors removes the failures of kgo's own Metadata requests. kgo takes an outage behind a
-// proxy for a wrong setting; the consumer's own requests meet the same failures, and classify them.
-func (c *Consumer) withoutMetadataErrors(errs kgo.Fetches) kgo.Fetches {
-	return slices.DeleteFunc(errs, func(f kgo.Fetch) bool {
+// groupErrorsIn returns the errors to pass on from a poll of the underlying client.
+//
+// It removes the failures of kgo's own Metadata requests. kgo takes an outage behind a proxy for a wrong
+// setting; the consumer's own requests meet the same failures, and classify them.
+func (c *Consumer) groupErrorsIn(polled kgo.Fetches) kgo.Fetches {
+	if !polled.Empty() {
+		// These records would repeat the consumer's, and no marker has confirmed them.
+		return kgo.NewErrFetch(kgovalue.Incompatible("the underlying client has fetched records, although the consumer had paused it"))
+	}
+	return slices.DeleteFunc(polled, func(f kgo.Fetch) bool {
 		all := kgo.Fetches{f}.Errors()
 		if len(all) != 1 || all[0].Topic != "" || all[0].Partition != -1 || errors.Is(all[0].Err, kgo.ErrClientClosed) {
 			return false

@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
+
+	"example.com/readcommitted/internal/kgovalue"
 )
 
 // groupErrorInterval is how often a blocked poll checks kgo for group errors under
@@ -26,6 +28,10 @@ type rebalanceGate struct {
 	mu      sync.Mutex
 	entered int  // polls between register and leave
 	held    bool // a poll returned records since AllowRebalance
+
+	// These two only detect a release of kgo in which a cancelled poll does not take the gate.
+	heldInKgo      bool // kgo must not begin a revocation
+	allowedMidPoll bool // AllowRebalance may have released kgo's gate for a poll that has not left yet
 
 	joining bool          // an assignment that must not wait may be next
 	local   chan struct{} // closed by AllowRebalance; nil unless the gate is held locally
@@ -66,10 +72,12 @@ func (g *rebalanceGate) leave(keep bool) {
 	defer g.mu.Unlock()
 	g.entered--
 	g.held = g.held || keep
+	g.heldInKgo = g.heldInKgo || (keep && !g.allowedMidPoll)
 	if g.entered > 0 {
 		// kgo can only release all polls together. Another poll may be taking records, so the last one decides.
 		return
 	}
+	g.allowedMidPoll = false
 
 	// kgo's gate would also block the coming assignment, only because the consumer has a callback for it. The local
 	// gate lets that pass, and still blocks revocations.
@@ -80,6 +88,7 @@ func (g *rebalanceGate) leave(keep bool) {
 	if !g.held || g.local != nil {
 		// An application need not call AllowRebalance after an empty poll, so that one would block rebalances forever.
 		// Under the local gate, kgo's is not needed.
+		g.heldInKgo = false
 		g.c.cl.AllowRebalance()
 	}
 }
@@ -90,7 +99,11 @@ func (g *rebalanceGate) beginRevoke() {
 	g.mu.Lock()
 	local := g.local
 	g.joining = g.c.cfg.onAssigned == nil
+	bypassed := g.heldInKgo && local == nil
 	g.mu.Unlock()
+	if bypassed {
+		g.c.injectError("", -1, kgovalue.Incompatible("it has begun a rebalance before AllowRebalance"))
+	}
 	if local == nil {
 		return
 	}
@@ -131,6 +144,8 @@ func (g *rebalanceGate) allow() {
 		close(g.local)
 	}
 	g.held = false
+	g.heldInKgo = false
+	g.allowedMidPoll = g.entered > 0
 	g.local = nil
 	g.c.cl.AllowRebalance()
 }
@@ -143,7 +158,7 @@ func (g *rebalanceGate) drainErrors() kgo.Fetches {
 		return nil
 	}
 	var none context.Context
-	return g.c.withoutMetadataErrors(g.c.cl.PollFetches(none))
+	return g.c.groupErrorsIn(g.c.cl.PollFetches(none))
 }
 
 // activePolls lets a revoke callback wait for polls that are collecting records.

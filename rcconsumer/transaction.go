@@ -82,7 +82,7 @@ func (t *transaction) commit(ctx context.Context) error {
 	}
 	t.req.ProducerID = id
 	t.req.ProducerEpoch = epoch
-	if fn, _ := ctx.Value(t.s.preCommitKey).(kgoopt.PreTxnCommitFn); fn != nil {
+	if fn := kgoopt.PreTxnCommitFnOf(ctx); fn != nil {
 		t.veto = fn(t.req)
 		if t.veto != nil {
 			return t.veto

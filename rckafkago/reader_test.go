@@ -308,6 +308,13 @@ func TestInvalidConfigPanicsAsInKafkaGo(t *testing.T) {
 	}
 }
 
+func TestHeartbeatIntervalBelowKgosMinimumIsRaised(t *testing.T) {
+	withFixture(t, func(t *testing.T, f *fixture) {
+		r := f.reader(kafka.ReaderConfig{GroupID: "g", HeartbeatInterval: 3}) // a count of seconds, by mistake
+		require.Equal(t, time.Millisecond, r.Consumer().OptValue(kgo.HeartbeatInterval))
+	})
+}
+
 func TestOptions(t *testing.T) {
 	withFixture(t, func(t *testing.T, f *fixture) {
 		other := f.Topic(t, kafkatest.TopicConfig{})

@@ -73,7 +73,7 @@ func hookParameter(n ast.Node) string {
 	} else if fn, ok := n.(*ast.FuncLit); ok && fn.Type.Params.NumFields() == 1 {
 		paramType = fn.Type.Params.List[0].Type
 	}
-	if param, ok := paramType.(*ast.SelectorExpr); ok && strings.HasPrefix(param.Sel.Name, "Hook") {
+	if param, ok := paramType.(*ast.SelectorExpr); ok && strings.HasPrefix(param.Sel.Name, "Hook") && param.Sel.Name != "Hook" {
 		return param.Sel.Name
 	}
 	return ""

@@ -5,6 +5,7 @@ import (
 	"go/ast"
 	"go/parser"
 	"go/token"
+	"go/types"
 	"maps"
 	"os/exec"
 	"path/filepath"
@@ -111,23 +112,14 @@ func TestOptionTablesMatchConsumerSource(t *testing.T) {
 	require.Equal(t, slices.Sorted(maps.Keys(want)), slices.Sorted(maps.Keys(got)))
 }
 
-// readOption returns Name if n is a call of the form kgoopt.Value[T](client, kgo.Name),
-// and "" otherwise.
+// readOption returns Name if n is kgovalue.Name.Of, and "" otherwise.
 func readOption(n ast.Node) string {
-	call, ok := n.(*ast.CallExpr)
-	if !ok || len(call.Args) != 2 {
+	of, ok := n.(*ast.SelectorExpr)
+	if !ok || of.Sel.Name != "Of" {
 		return ""
 	}
-	generic, ok := call.Fun.(*ast.IndexExpr)
-	if !ok {
-		return ""
-	}
-	fn, ok := generic.X.(*ast.SelectorExpr)
-	if !ok || fn.Sel.Name != "Value" {
-		return ""
-	}
-	option, ok := call.Args[1].(*ast.SelectorExpr)
-	if !ok {
+	option, ok := of.X.(*ast.SelectorExpr)
+	if !ok || types.ExprString(option.X) != "kgovalue" {
 		return ""
 	}
 	return option.Sel.Name

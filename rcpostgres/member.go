@@ -117,7 +117,7 @@ type (
 // options follow the application's. running ends when the worker stops.
 func (m *member) options(running context.Context) []kgo.Opt {
 	forgetBefore := func(name string) groupCallback {
-		theirs := optValue[groupCallback](m.values, name)
+		theirs := ownValue[groupCallback](m.values, name)
 		return func(ctx context.Context, c *rcconsumer.Consumer, partitions map[string][]int32) {
 			if running.Err() != nil {
 				// There may be no next owner before the log expires. A row that is still before trailing markers would then report

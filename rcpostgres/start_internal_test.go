@@ -7,6 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"example.com/readcommitted/internal/kgovalue"
 	"example.com/readcommitted/rcconsumer"
 	"example.com/readcommitted/rcworker"
 )
@@ -21,7 +22,7 @@ func TestScoutLogsOnlyToTheApplicationsLogger(t *testing.T) {
 		sink := &Sink{settings: settings{opts: opts, values: values}}
 		scout, err := rcconsumer.ReadOpts(sink.scoutOptions()...)
 		require.NoError(t, err)
-		logger := optValue[kgo.Logger](scout, "WithLogger")
+		logger := kgovalue.WithLogger.Of(scout)
 		require.NotNil(t, logger, "without one, it would use slog.Default")
 		require.Equal(t, want, logger.Level())
 	}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"example.com/readcommitted/internal/kgovalue"
 	"example.com/readcommitted/rcconsumer"
 	"example.com/readcommitted/rcworker/internal/tracker"
 )
@@ -297,20 +298,20 @@ func (c *Config) trackerConfig() tracker.Config {
 	return cfg
 }
 
-// optValue returns the value of an option, or the zero value if it is not set.
-func optValue[T any](opts *rcconsumer.Options, name string) T {
+// ownValue returns the value of an option that rcconsumer defines. kgovalue reads those of kgo.
+func ownValue[T any](opts *rcconsumer.Options, name string) T {
 	v, _ := opts.OptValue(name).(T)
 	return v
 }
 
 // drainLimitOf returns the time after which a member that drains may lose its partitions. A stop does not poll.
 func drainLimitOf(opts *rcconsumer.Options) time.Duration {
-	limit := optValue[time.Duration](opts, "RebalanceTimeout")
-	return min(limit, cmp.Or(optValue[time.Duration](opts, "MaxPollInterval"), limit))
+	limit := kgovalue.RebalanceTimeout.Of(opts)
+	return min(limit, cmp.Or(ownValue[time.Duration](opts, "MaxPollInterval"), limit))
 }
 
 func adjustsOffsets(opts *rcconsumer.Options) bool {
-	return optValue[func(context.Context, map[string]map[int32]kgo.Offset) (map[string]map[int32]kgo.Offset, error)](opts, "AdjustFetchOffsetsFn") != nil
+	return kgovalue.AdjustFetchOffsetsFn.Of(opts) != nil
 }
 
 // checkOptions rejects the consumer's options that would break the worker's guarantees.
@@ -322,18 +323,18 @@ func checkOptions(opts *rcconsumer.Options, cfg *Config) error {
 			conflicts = append(conflicts, why)
 		}
 	}
-	transactional := optValue[string](opts, "TransactionalID") != ""
-	reject(optValue[string](opts, "ConsumerGroup") == "", "kgo.ConsumerGroup is required")
+	transactional := kgovalue.TransactionalID.Of(opts) != ""
+	reject(kgovalue.ConsumerGroup.Of(opts) == "", "kgo.ConsumerGroup is required")
 	reject(transactional && !transforms, "kgo.TransactionalID: set Transform for exactly-once processing")
 	reject(transforms && !transactional, "Transform requires kgo.TransactionalID, unique to this instance and the same after a restart")
-	reject(transforms && optValue[bool](opts, "ManualFlushing"), "kgo.ManualFlushing: a full buffer would drop outputs")
-	reject(transforms && optValue[bool](opts, "CommitDespiteProduceErrors"), "rcconsumer.CommitDespiteProduceErrors: it would lose outputs")
-	reject(optValue[bool](opts, "DisableAutoCommit") && !transactional, "kgo.DisableAutoCommit: the worker commits the finished records")
-	reject(optValue[bool](opts, "GreedyAutoCommit"), "kgo.GreedyAutoCommit: it would commit unfinished records")
-	reject(optValue[bool](opts, "BlockRebalanceOnPoll"), "kgo.BlockRebalanceOnPoll: the worker finishes revoked partitions while the others go on")
-	reject(optValue[bool](opts, "ReuseRecords"), "rcconsumer.ReuseRecords: handlers keep records beyond the next poll")
+	reject(transforms && kgovalue.ManualFlushing.Of(opts), "kgo.ManualFlushing: a full buffer would drop outputs")
+	reject(transforms && ownValue[bool](opts, "CommitDespiteProduceErrors"), "rcconsumer.CommitDespiteProduceErrors: it would lose outputs")
+	reject(kgovalue.DisableAutoCommit.Of(opts) && !transactional, "kgo.DisableAutoCommit: the worker commits the finished records")
+	reject(kgovalue.GreedyAutoCommit.Of(opts), "kgo.GreedyAutoCommit: it would commit unfinished records")
+	reject(kgovalue.BlockRebalanceOnPoll.Of(opts), "kgo.BlockRebalanceOnPoll: the worker finishes revoked partitions while the others go on")
+	reject(ownValue[bool](opts, "ReuseRecords"), "rcconsumer.ReuseRecords: handlers keep records beyond the next poll")
 	reject(cfg.IsolateKeys && adjustsOffsets(opts), "AdjustFetchOffsetsFn: IsolateKeys would skip records that it asks for")
-	reject(cfg.IsolateKeys && optValue[int8](opts, "FetchIsolationLevel") == 0, "kgo.ReadUncommitted: IsolateKeys would skip aborted records that it asks for")
+	reject(cfg.IsolateKeys && ownValue[bool](opts, "ReadUncommitted"), "kgo.ReadUncommitted: IsolateKeys would skip aborted records that it asks for")
 	if len(conflicts) > 0 {
 		return errors.New("conflicting options: " + strings.Join(conflicts, "; "))
 	}

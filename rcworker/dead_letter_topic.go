@@ -10,6 +10,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"example.com/readcommitted/internal/kgovalue"
 )
 
 // This file checks that the dead-letter topic exists, and follows it to a new topic ID.
@@ -27,7 +29,7 @@ func (d *deadLetterWriter) checkTopic(ctx context.Context) error {
 	for refusals := 0; ctx.Err() == nil; sleep(ctx, topicCheckInterval) {
 		req := kmsg.NewPtrMetadataRequest()
 		req.Topics = []kmsg.MetadataRequestTopic{topic}
-		req.AllowAutoTopicCreation, _ = d.client.OptValue(kgo.AllowAutoTopicCreation).(bool)
+		req.AllowAutoTopicCreation = kgovalue.AllowAutoTopicCreation.Of(d.client)
 		resp, err := req.RequestWith(ctx, d.client)
 		if err != nil || len(resp.Topics) == 0 { // polls and Health report why
 			continue

@@ -4,15 +4,14 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/twmb/franz-go/pkg/kgo"
+	"example.com/readcommitted/internal/kgovalue"
 )
 
 // balancerHint is the remedy for INCONSISTENT_GROUP_PROTOCOL. It suggests the most common strategy that
 // the member does not offer yet.
 func (w *Worker) balancerHint() string {
-	balancers, _ := w.consumer.OptValue(kgo.Balancers).([]kgo.GroupBalancer)
 	var offered []string
-	for _, b := range balancers {
+	for _, b := range kgovalue.Balancers.Of(w.consumer) {
 		offered = append(offered, b.ProtocolName())
 	}
 	hint := "this member offers " + strings.Join(offered, ", ") + "; set kgo.Balancers to the other members' partition.assignment.strategy"

@@ -36,7 +36,7 @@ type groupCallback = func(context.Context, *rcconsumer.Consumer, map[string][]in
 func (w *Worker) groupOptions(opts *rcconsumer.Options) []kgo.Opt {
 	// then runs the worker's callback, and then the application's.
 	then := func(own func(context.Context, map[string][]int32), name string) groupCallback {
-		theirs := optValue[groupCallback](opts, name)
+		theirs := ownValue[groupCallback](opts, name)
 		return func(ctx context.Context, c *rcconsumer.Consumer, partitions map[string][]int32) {
 			own(ctx, partitions)
 			if theirs != nil {

@@ -40,7 +40,7 @@ type offsetsCallback = func(context.Context, *rcconsumer.Consumer, *kmsg.OffsetF
 
 // isolationOptions returns the options that follow the application's, and call its callbacks.
 func (w *Worker) isolationOptions(opts *rcconsumer.Options) []kgo.Opt {
-	onFetched := optValue[offsetsCallback](opts, "OnOffsetsFetched")
+	onFetched := ownValue[offsetsCallback](opts, "OnOffsetsFetched")
 	if onFetched == nil {
 		onFetched = func(context.Context, *rcconsumer.Consumer, *kmsg.OffsetFetchResponse) error { return nil }
 	}
@@ -55,7 +55,7 @@ func (w *Worker) isolationOptions(opts *rcconsumer.Options) []kgo.Opt {
 		})}
 	}
 
-	onCommit := optValue[func(*rcconsumer.Consumer, *kmsg.OffsetCommitRequest, *kmsg.OffsetCommitResponse, error)](opts, "AutoCommitCallback")
+	onCommit := ownValue[func(*rcconsumer.Consumer, *kmsg.OffsetCommitRequest, *kmsg.OffsetCommitResponse, error)](opts, "AutoCommitCallback")
 	return []kgo.Opt{
 		rcconsumer.OnOffsetsFetched(func(ctx context.Context, c *rcconsumer.Consumer, resp *kmsg.OffsetFetchResponse) error {
 			err := onFetched(ctx, c, resp) // it may edit the response

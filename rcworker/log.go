@@ -10,6 +10,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"example.com/readcommitted/internal/kgovalue"
 	"example.com/readcommitted/rcconsumer"
 )
 
@@ -23,9 +24,9 @@ type logger struct {
 }
 
 func newLogger(opts *rcconsumer.Options) *logger {
-	l := &logger{slog: optValue[*slog.Logger](opts, "WithSlog")}
+	l := &logger{slog: ownValue[*slog.Logger](opts, "WithSlog")}
 	if l.slog == nil {
-		l.kgo = optValue[kgo.Logger](opts, "WithLogger")
+		l.kgo = kgovalue.WithLogger.Of(opts)
 	}
 	l.retries = frequentWarning{log: l, msg: "retrying a record"}
 	l.deadLetters = frequentWarning{log: l, msg: "a record goes to the dead-letter topic"}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"example.com/readcommitted/internal/kgovalue"
 	"example.com/readcommitted/rcconsumer"
 )
 
@@ -90,7 +91,7 @@ func Replay(ctx context.Context, cfg Config, since time.Time, opts ...kgo.Opt) (
 		return ReplayStats{}, fmt.Errorf("rcworker: Replay: %w", err)
 	}
 	handler := &letterHandler{
-		cfg: cfg, group: optValue[string](values, "ConsumerGroup"), opts: values, log: newLogger(values),
+		cfg: cfg, group: kgovalue.ConsumerGroup.Of(values), opts: values, log: newLogger(values),
 		subscribed: make(map[string]bool),
 	}
 	r := &replay{
@@ -121,11 +122,11 @@ func Replay(ctx context.Context, cfg Config, since time.Time, opts ...kgo.Opt) (
 }
 
 func checkReplay(cfg *Config, since time.Time, opts *rcconsumer.Options) error {
-	hasCallback := func(name string) bool { return optValue[groupCallback](opts, name) != nil }
+	hasCallback := func(name string) bool { return ownValue[groupCallback](opts, name) != nil }
 	switch {
 	case cfg.DeadLetterTopic == "":
 		return errors.New("DeadLetterTopic is required")
-	case optValue[string](opts, "ConsumerGroup") == "":
+	case kgovalue.ConsumerGroup.Of(opts) == "":
 		return errors.New("kgo.ConsumerGroup is required: pass the service's own")
 	case since.After(time.Now()):
 		return fmt.Errorf("the start time %s is in the future, so all letters would be passed", since.Format(time.RFC3339))
@@ -134,7 +135,7 @@ func checkReplay(cfg *Config, since time.Time, opts *rcconsumer.Options) error {
 	case adjustsOffsets(opts):
 		return errors.New("kgo.AdjustFetchOffsetsFn: a handler that stores its offsets would skip the old records, or move those offsets back")
 	case slices.ContainsFunc([]string{"OnPartitionsAssigned", "OnPartitionsRevoked", "OnPartitionsLost"}, hasCallback),
-		optValue[offsetsCallback](opts, "OnOffsetsFetched") != nil:
+		ownValue[offsetsCallback](opts, "OnOffsetsFetched") != nil:
 		return errors.New("rebalance callbacks would get the partitions of the dead-letter topic, so the handler would lack their state")
 	default:
 		return nil
@@ -157,7 +158,7 @@ func (r *replay) options(opts []kgo.Opt) []kgo.Opt {
 func cannotBeOverridden(opt kgo.Opt) bool {
 	base := []kgo.Opt{kgo.ConsumerGroup("probe"), kgo.ConsumeTopics("probe"), opt}
 	if values, err := rcconsumer.ReadOpts(base...); err == nil {
-		return optValue[bool](values, "ConsumeRegex") || optValue[string](values, "InstanceID") != ""
+		return kgovalue.ConsumeRegex.Of(values) || kgovalue.InstanceID.Of(values) != ""
 	}
 	return rcconsumer.ValidateOpts(append(base, kgo.ConsumeRegex())...) == nil // only kgo.ConsumeExcludeTopics needs that
 }

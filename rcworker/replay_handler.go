@@ -10,6 +10,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"example.com/readcommitted/internal/kgovalue"
 	"example.com/readcommitted/rcconsumer"
 )
 
@@ -36,7 +37,7 @@ func (h *letterHandler) leavesToOtherReplay(topic string) bool {
 	defer h.mu.Unlock()
 	subscribed, seen := h.subscribed[topic]
 	if !seen {
-		subscribed = len(optValue[[]string](h.opts, "ConsumeTopics")) == 0 || subscribes(h.opts, topic)
+		subscribed = len(kgovalue.ConsumeTopics.Of(h.opts)) == 0 || subscribes(h.opts, topic)
 		h.subscribed[topic] = subscribed
 		if !subscribed {
 			h.log.warn("dead letters from outside the subscription are appended again; replay them with their own worker after this run", "original_topic", topic)

@@ -11,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"example.com/readcommitted/internal/kgovalue"
 	"example.com/readcommitted/rcconsumer"
 	"example.com/readcommitted/rcworker/internal/outbox"
 	"example.com/readcommitted/rcworker/internal/tracker"
@@ -75,8 +76,8 @@ type transactor struct {
 
 func newTransactor(w *Worker, opts *rcconsumer.Options) *transactor {
 	return &transactor{
-		w: w, timeout: optValue[time.Duration](opts, "TransactionTimeout"),
-		hasDefaultTopic: optValue[string](opts, "DefaultProduceTopic") != "", overridesTopic: optValue[bool](opts, "DefaultProduceTopicAlways"),
+		w: w, timeout: kgovalue.TransactionTimeout.Of(opts),
+		hasDefaultTopic: kgovalue.DefaultProduceTopic.Of(opts) != "", overridesTopic: kgovalue.DefaultProduceTopicAlways.Of(opts),
 		ready: make(chan struct{}, 1), stopping: make(chan struct{}), done: make(chan struct{}),
 		outbox: outbox.New(w.tracker), maxBytes: initialTransactionBytes, backlogBytes: initialTransactionBytes,
 	}
@@ -84,7 +85,7 @@ func newTransactor(w *Worker, opts *rcconsumer.Options) *transactor {
 
 // connect creates the session.
 func (t *transactor) connect(values *rcconsumer.Options, opts []kgo.Opt) (_ *rcconsumer.Consumer, err error) {
-	timeoutOf := optValue[func(int16) time.Duration](values, "RetryTimeoutFn")
+	timeoutOf := kgovalue.RetryTimeoutFn.Of(values)
 	before := []kgo.Opt{kgo.WithHooks(foreignRecordGuard{t}, &t.throttle, &t.pending), kgo.RequestRetries(math.MaxInt32)}
 	patience := kgo.RetryTimeoutFn(func(key int16) time.Duration {
 		limit := timeoutOf(key)

@@ -12,6 +12,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"example.com/readcommitted/internal/kgovalue"
 	"example.com/readcommitted/rcconsumer"
 	"example.com/readcommitted/rcworker/internal/detach"
 	"example.com/readcommitted/rcworker/internal/tracker"
@@ -98,6 +99,10 @@ func newWorker(cfg Config, replay *replay, opts []kgo.Opt) (*Worker, error) {
 	if err := errors.Join(cfg.validate(drainLimit), checkOptions(values, &cfg), checkDeadLetterOptions(cfg.DeadLetterTopic, values, replay != nil)); err != nil {
 		return nil, fmt.Errorf("rcworker: %w", err)
 	}
+	pooled := len(kgovalue.WithPools.Of(values)) > 0
+	if pooled && !detach.FindsPools() {
+		return nil, fmt.Errorf("rcworker: %w", kgovalue.Incompatible("Record.Recycle finds the pools of WithPools in another way"))
+	}
 	cfg.setDefaults(drainLimit)
 	w := &Worker{
 		cfg: cfg, replay: replay, log: newLogger(values), created: time.Now(), cancelGrace: min(time.Second, (drainLimit-cfg.DrainTimeout)/2),
@@ -112,7 +117,7 @@ func newWorker(cfg Config, replay *replay, opts []kgo.Opt) (*Worker, error) {
 
 	// A group callback may run before New returns. It needs the consumer only once it has the lock.
 	defaults := []kgo.Opt{rcconsumer.CommitStartOffset(true), rcconsumer.WithHooks(truncationHook{w})}
-	if cfg.Transform != nil && len(optValue[[]kgo.Pool](values, "WithPools")) > 0 {
+	if cfg.Transform != nil && pooled {
 		defaults = append(defaults, kgo.WithHooks(detach.PoolsHook{}))
 	}
 	own := slices.Concat(w.groupOptions(values), w.isolationOptions(values), w.log.consumerOptions(), deadLetterOptions(cfg.DeadLetterTopic, values))
@@ -127,7 +132,7 @@ func newWorker(cfg Config, replay *replay, opts []kgo.Opt) (*Worker, error) {
 	if err != nil {
 		return nil, err
 	}
-	if ctx, ok := w.consumer.OptValue(kgo.WithContext).(context.Context); ok && ctx.Done() != nil { // ReadOpts cannot tell
+	if ctx := kgovalue.WithContext.Of(w.consumer); ctx != nil && ctx.Done() != nil { // ReadOpts cannot tell
 		w.consumer.Close()
 		return nil, errors.New("rcworker: conflicting options: kgo.WithContext: its end would prevent the final commit; pass the context to Run")
 	}

@@ -27,6 +27,8 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
+
+	"example.com/readcommitted/internal/kgovalue"
 )
 
 // Window is an offset range of one partition.
@@ -73,7 +75,7 @@ type Options struct {
 func Run(ctx context.Context, client *kgo.Client, windows []Window, options Options) []Result {
 	options.Timeout = cmp.Or(options.Timeout, DefaultTimeout)
 	shared := &cluster{client: client, options: options, unresponsive: map[target]outage{}, topics: map[string]describedTopic{}}
-	shared.allowed = limits{maxBytes: client.OptValue(kgo.FetchMaxBytes).(int32), partitionMaxBytes: math.MaxInt32}
+	shared.allowed = limits{maxBytes: kgovalue.FetchMaxBytes.Of(client), partitionMaxBytes: math.MaxInt32}
 	if options.MaxPartitionBytes > 0 {
 		shared.allowed.partitionMaxBytes = options.MaxPartitionBytes
 	}
@@ -81,6 +83,12 @@ func Run(ctx context.Context, client *kgo.Client, windows []Window, options Opti
 		shared.options.OnProgress = func(int64) {}
 	}
 	results := make([]Result, len(windows))
+	if err := kgovalue.Verify(client); err != nil {
+		for i, w := range windows {
+			results[i] = Result{Window: w, Verdict: Inconclusive, Undecided: []string{err.Error()}}
+		}
+		return results
+	}
 	shared.slots = make(slots, max(1, cmp.Or(options.Parallel, DefaultParallel)))
 	var running sync.WaitGroup
 	for i, w := range windows {

@@ -8,14 +8,14 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"example.com/readcommitted/internal/kgovalue"
 )
 
 // RequestVersions sends ApiVersions through to, which is cl or one of its brokers.
 func RequestVersions(ctx context.Context, cl *kgo.Client, to kmsg.Requestor) (*kmsg.ApiVersionsResponse, error) {
 	req := kmsg.NewPtrApiVersionsRequest()
-	software := cl.OptValues(kgo.SoftwareNameAndVersion) // brokers reject a request without them
-	req.ClientSoftwareName, _ = software[0].(string)
-	req.ClientSoftwareVersion, _ = software[1].(string)
+	req.ClientSoftwareName, req.ClientSoftwareVersion = kgovalue.Software(cl) // brokers reject a request without them
 	resp, err := req.RequestWith(ctx, to)
 	if err == nil {
 		err = kerr.ErrorForCode(resp.ErrorCode)

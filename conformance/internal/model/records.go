@@ -9,6 +9,8 @@ import (
 	"github.com/klauspost/compress/zstd"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"example.com/readcommitted/internal/kgovalue"
 )
 
 // Record is a decoded record.
@@ -131,7 +133,7 @@ var decompressor = sync.OnceValue(func() kgo.Decompressor {
 		panic(err) // unreachable: the only option is a valid constant
 	}
 	defer client.Close()
-	return client.OptValue(kgo.WithDecompressor).(kgo.Decompressor)
+	return kgovalue.WithDecompressor.Of(client) // wire.FromKgo has verified its type
 })
 
 func decompress(raw []byte, codec int8) (plain []byte, err error) {

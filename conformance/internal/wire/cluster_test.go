@@ -100,3 +100,9 @@ func TestReconnectBeforeSASLSessionExpires(t *testing.T) {
 	}
 	require.Greater(t, len(conns), 2)
 }
+
+func TestSeedOfKgoMayBeAList(t *testing.T) {
+	config, err := wire.FromKgo(kgo.SeedBrokers("a:1, b,", "[::1]"))
+	require.NoError(t, err)
+	require.Equal(t, []string{"a:1", "b:9092", "[::1]:9092"}, config.Seeds)
+}

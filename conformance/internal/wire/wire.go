@@ -25,6 +25,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/sasl"
+
+	"example.com/readcommitted/internal/kgovalue"
 )
 
 // Errors that end an exchange without a valid response. Test for them with
@@ -89,16 +91,21 @@ func FromKgo(opts ...kgo.Opt) (Config, error) {
 		return Config{}, err
 	}
 	defer client.Close() // the client never connects
-	c := Config{}
-	seeds, _ := client.OptValue(kgo.SeedBrokers).([]string)
-	for _, seed := range seeds {
+	if err := kgovalue.Verify(client); err != nil {
+		return Config{}, err
+	}
+	c := Config{
+		ClientID:   kgovalue.ClientID.Of(client),
+		Dial:       kgovalue.Dialer.Of(client),
+		Mechanisms: kgovalue.SASL.Of(client),
+		Timeout:    kgovalue.RequestTimeoutOverhead.Of(client),
+		Logger:     kgovalue.WithLogger.Of(client),
+	}
+	// kgo accepts a list in place of each seed, and reports it as it was given.
+	list := strings.Join(kgovalue.SeedBrokers.Of(client), ",")
+	for seed := range strings.FieldsFuncSeq(list, func(r rune) bool { return r == ',' || r == ' ' }) {
 		c.Seeds = append(c.Seeds, withPort(seed))
 	}
-	c.ClientID, _ = client.OptValue(kgo.ClientID).(string)
-	c.Dial, _ = client.OptValue(kgo.Dialer).(func(context.Context, string, string) (net.Conn, error))
-	c.Mechanisms, _ = client.OptValue(kgo.SASL).([]sasl.Mechanism)
-	c.Timeout, _ = client.OptValue(kgo.RequestTimeoutOverhead).(time.Duration)
-	c.Logger, _ = client.OptValue(kgo.WithLogger).(kgo.Logger)
 	return c, nil
 }
 

@@ -22,13 +22,14 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"example.com/readcommitted/internal/kgovalue"
 	"example.com/readcommitted/internal/recycle"
 	"example.com/readcommitted/rcconsumer/internal/kgoopt"
 )
 
 // Tap intercepts the responses to [Tap.Fetch]. It is safe for concurrent use.
 type Tap struct {
-	dial    kgoopt.DialFunc
+	dial    kgovalue.DialFunc
 	maxSize int64
 	buffers recycle.Buffers
 
@@ -41,7 +42,7 @@ type Tap struct {
 func New(options *kgo.Client) *Tap {
 	return &Tap{
 		dial:    kgoopt.ConnectionOf(options).Dial,
-		maxSize: int64(kgoopt.Value[int32](options, kgo.BrokerMaxReadBytes)),
+		maxSize: int64(kgovalue.BrokerMaxReadBytes.Of(options)),
 	}
 }
 

@@ -8,19 +8,16 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
-	"github.com/twmb/franz-go/pkg/kversion"
 	"github.com/twmb/franz-go/pkg/sasl"
 
 	ibroker "example.com/readcommitted/internal/broker"
+	"example.com/readcommitted/internal/kgovalue"
 )
-
-// DialFunc is the argument of kgo.Dialer.
-type DialFunc = func(ctx context.Context, network, address string) (net.Conn, error)
 
 // Connection describes how a client connects.
 type Connection struct {
-	Dial        DialFunc // if the option is unset, kgo's own, which applies TLS and DialTimeout
-	ClientID    string   // quotas depend on it
+	Dial        kgovalue.DialFunc // if the option is unset, kgo's own, which applies TLS and DialTimeout
+	ClientID    string            // quotas depend on it
 	SASL        bool
 	IdleTimeout time.Duration
 }
@@ -28,10 +25,10 @@ type Connection struct {
 // ConnectionOf returns the values in a client's options.
 func ConnectionOf(cl *kgo.Client) Connection {
 	return Connection{
-		Dial:        Value[DialFunc](cl, kgo.Dialer),
-		ClientID:    Value[string](cl, kgo.ClientID),
-		SASL:        len(Value[[]sasl.Mechanism](cl, kgo.SASL)) > 0,
-		IdleTimeout: Value[time.Duration](cl, kgo.ConnIdleTimeout),
+		Dial:        kgovalue.Dialer.Of(cl),
+		ClientID:    kgovalue.ClientID.Of(cl),
+		SASL:        len(kgovalue.SASL.Of(cl)) > 0,
+		IdleTimeout: kgovalue.ConnIdleTimeout.Of(cl),
 	}
 }
 
@@ -44,29 +41,28 @@ var ErrNotDialed = errors.New("the connection was closed")
 // as that broker. ctx is the context of the application's client, which source lacks.
 func ConnectionOptions(ctx context.Context, source *kgo.Client, hooks []kgo.Hook, broker kgo.BrokerMetadata) []kgo.Opt {
 	connection := ConnectionOf(source)
-	software := source.OptValues(kgo.SoftwareNameAndVersion)
-	name, _ := software[0].(string)
-	version, _ := software[1].(string)
-	maxRead := Value[int32](source, kgo.BrokerMaxReadBytes)
-	maxWrite := Value[int32](source, kgo.BrokerMaxWriteBytes)
+	maxRead := kgovalue.BrokerMaxReadBytes.Of(source)
+	maxWrite := kgovalue.BrokerMaxWriteBytes.Of(source)
 	opts := []kgo.Opt{
 		kgo.WithContext(ctx), // SASL mechanisms and the dialer get its values
 		kgo.Dialer(connection.Dial),
 		kgo.ClientID(connection.ClientID),
-		kgo.SoftwareNameAndVersion(name, version),
-		kgo.MaxVersions(Value[*kversion.Versions](source, kgo.MaxVersions)),
-		kgo.MinVersions(Value[*kversion.Versions](source, kgo.MinVersions)),
-		kgo.RequestTimeoutOverhead(Value[time.Duration](source, kgo.RequestTimeoutOverhead)),
+		kgo.SoftwareNameAndVersion(kgovalue.Software(source)),
+		kgo.MaxVersions(kgovalue.MaxVersions.Of(source)),
+		kgo.RequestTimeoutOverhead(kgovalue.RequestTimeoutOverhead.Of(source)),
 		kgo.BrokerMaxReadBytes(maxRead),
 		kgo.BrokerMaxWriteBytes(maxWrite),
 		// These two are unused, but validated against the former two.
 		kgo.FetchMaxBytes(maxRead),
-		kgo.ProducerBatchMaxBytes(Value[int32](source, kgo.ProducerBatchMaxBytes)),
+		kgo.ProducerBatchMaxBytes(kgovalue.ProducerBatchMaxBytes.Of(source)),
 		kgo.ConnIdleTimeout(15 * time.Minute),
 		kgo.MetadataMaxAge(time.Hour),
 		kgo.DisableClientMetrics(),
 	}
-	if Value[bool](source, kgo.AlwaysRetryEOF) {
+	if versions := kgovalue.MinVersions.Of(source); versions != nil {
+		opts = append(opts, kgo.MinVersions(versions))
+	}
+	if kgovalue.AlwaysRetryEOF.Of(source) {
 		opts = append(opts, kgo.AlwaysRetryEOF())
 	}
 	opts = append(opts, sharedSASL(source)...)
@@ -78,7 +74,7 @@ func ConnectionOptions(ctx context.Context, source *kgo.Client, hooks []kgo.Hook
 
 // sharedSASL returns the SASL mechanisms of source for a client that must not close them.
 func sharedSASL(source *kgo.Client) (opts []kgo.Opt) {
-	for _, m := range Value[[]sasl.Mechanism](source, kgo.SASL) {
+	for _, m := range kgovalue.SASL.Of(source) {
 		opts = append(opts, kgo.SASL(struct{ sasl.Mechanism }{m})) // hides Close
 	}
 	return opts

@@ -20,9 +20,9 @@ import (
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kversion"
-	"github.com/twmb/franz-go/pkg/sasl"
 	"github.com/twmb/franz-go/pkg/sasl/plain"
 
+	"example.com/readcommitted/internal/kgovalue"
 	"example.com/readcommitted/rcconsumer/internal/kgoopt"
 )
 
@@ -106,7 +106,7 @@ func TestConnectionOptionsAreAdapted(t *testing.T) {
 	defer extra.Close()
 	require.NotNil(t, extra.Context().Value(key{}))
 	require.Equal(t, fmt.Sprint(source.OptValues(kgo.Dialer)), fmt.Sprint(extra.OptValues(kgo.Dialer)), "kgo's own, with TLS and its timeout")
-	require.Equal(t, "PLAIN", kgoopt.Value[[]sasl.Mechanism](extra, kgo.SASL)[0].Name())
+	require.Equal(t, "PLAIN", kgovalue.SASL.Of(extra)[0].Name())
 	require.Len(t, extra.OptValue(kgo.WithHooks), 1)
 }
 

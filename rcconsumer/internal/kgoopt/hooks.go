@@ -5,12 +5,14 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
+
+	"example.com/readcommitted/internal/kgovalue"
 )
 
 // ReplaceHooks returns opts with other hooks. Hooks accumulate, so a later option
 // could not replace them.
 func ReplaceHooks(opts []kgo.Opt, hooks []kgo.Hook) []kgo.Opt {
-	setsHooks := func(cl *kgo.Client) bool { return len(Value[[]kgo.Hook](cl, kgo.WithHooks)) > 1 } // Inspect adds one
+	setsHooks := func(cl *kgo.Client) bool { return len(WithoutProbe(kgovalue.WithHooks.Of(cl))) > 0 }
 	return append(without(opts, setsHooks), kgo.WithHooks(hooks...))
 }
 

@@ -5,6 +5,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/sasl"
+
+	"example.com/readcommitted/internal/kgovalue"
 )
 
 // ProducerOptions returns opts without those for consuming and groups. source is a
@@ -18,14 +20,14 @@ func ProducerOptions(source *kgo.Client, opts []kgo.Opt) []kgo.Opt {
 		return false
 	})
 	return append(opts,
-		kgo.Rack(Value[string](source, kgo.Rack)),                  // for RackAwarePartitioning
-		kgo.FetchMaxBytes(Value[int32](source, kgo.FetchMaxBytes))) // must not exceed BrokerMaxReadBytes
+		kgo.Rack(kgovalue.Rack.Of(source)),                   // for RackAwarePartitioning
+		kgo.FetchMaxBytes(kgovalue.FetchMaxBytes.Of(source))) // must not exceed BrokerMaxReadBytes
 }
 
 // SecondClientOptions returns opts for a client that shares its hooks and SASL
 // mechanisms with another, which initializes and closes them.
 func SecondClientOptions(source *kgo.Client, opts []kgo.Opt, hooks []kgo.Hook) []kgo.Opt {
-	mechanisms := func(cl *kgo.Client) []sasl.Mechanism { return Value[[]sasl.Mechanism](cl, kgo.SASL) }
+	mechanisms := func(cl *kgo.Client) []sasl.Mechanism { return kgovalue.SASL.Of(cl) }
 	opts = without(opts, func(cl *kgo.Client) bool { return len(mechanisms(cl)) > 0 })
 	opts = append(opts, sharedSASL(source)...)
 	return ReplaceHooks(opts, withoutLifecycle(hooks))

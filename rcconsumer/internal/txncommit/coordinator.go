@@ -15,6 +15,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"example.com/readcommitted/internal/broker"
+	"example.com/readcommitted/internal/kgovalue"
 	"example.com/readcommitted/rcconsumer/internal/kgoopt"
 	"example.com/readcommitted/rcconsumer/internal/notify"
 	"example.com/readcommitted/rcconsumer/internal/topicid"
@@ -194,7 +195,7 @@ func mayBeNewTopic(err error) bool {
 // abort aborts the open transaction, if there is one, without a new producer epoch.
 func (c *coordinator) abort(ctx context.Context) (err error) {
 	req := kmsg.NewPtrEndTxnRequest()
-	req.TransactionalID = kgoopt.Value[string](c.cl, kgo.TransactionalID)
+	req.TransactionalID = kgovalue.TransactionalID.Of(c.cl)
 	if req.ProducerID, req.ProducerEpoch, err = c.cl.ProducerID(ctx); err != nil {
 		return err
 	}
@@ -233,9 +234,9 @@ func (c *coordinator) retry(ctx context.Context, key kmsg.Key, attempt func() er
 			// The previous transaction's markers usually take a few milliseconds. kgo's backoff of 20 ms would limit
 			// the rate of commits, so the delay starts at 1 ms and grows with the wait.
 			waited := time.Since(began)
-			backoff := min(kgoopt.Value[time.Duration](c.cl, kgo.ConcurrentTransactionsBackoff), max(time.Millisecond, waited/2))
+			backoff := min(kgovalue.ConcurrentTransactionsBackoff.Of(c.cl), max(time.Millisecond, waited/2))
 			delay = max(backoff, min(waited/5, time.Second))
-		case (isUnavailable(err) || mayBeNewTopic(err)) && int64(failures) < kgoopt.Value[int64](c.cl, kgo.RequestRetries):
+		case (isUnavailable(err) || mayBeNewTopic(err)) && int64(failures) < kgovalue.RequestRetries.Of(c.cl):
 			// A coordinator may be moving, or may learn of a new topic later than the leader. A retry is cheaper than
 			// an abort, after which all input is processed again.
 			failures++
@@ -254,11 +255,11 @@ func (c *coordinator) retry(ctx context.Context, key kmsg.Key, attempt func() er
 }
 
 func retryBackoff(cl *kgo.Client, failures int) time.Duration {
-	return kgoopt.Value[func(int) time.Duration](cl, kgo.RetryBackoffFn)(failures)
+	return kgovalue.RetryBackoffFn.Of(cl)(failures)
 }
 
 func retryTimeout(cl *kgo.Client, key kmsg.Key) time.Duration {
-	return kgoopt.Value[func(int16) time.Duration](cl, kgo.RetryTimeoutFn)(key.Int16())
+	return kgovalue.RetryTimeoutFn.Of(cl)(key.Int16())
 }
 
 func (c *coordinator) addOffsets(ctx context.Context, commit *kmsg.TxnOffsetCommitRequest) error {

@@ -9,7 +9,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"example.com/readcommitted/rcconsumer/internal/kgoopt"
+	"example.com/readcommitted/internal/kgovalue"
 )
 
 // Gate shares one transactional producer between the application and idle commits.
@@ -126,10 +126,10 @@ func (g *Gate) enqueue(q queuedRecord) (queued bool, err error) {
 
 // exceedsLimitsLocked reports whether kgo's buffer limits leave no room for a record.
 func (g *Gate) exceedsLimitsLocked(size int64) bool {
-	if int64(len(g.queue)) >= kgoopt.Value[int64](g.cl, kgo.MaxBufferedRecords) {
+	if int64(len(g.queue)) >= kgovalue.MaxBufferedRecords.Of(g.cl) {
 		return true
 	}
-	maxBytes := kgoopt.Value[int64](g.cl, kgo.MaxBufferedBytes)
+	maxBytes := kgovalue.MaxBufferedBytes.Of(g.cl)
 
 	// ErrMaxBuffered invites a retry, which is futile for a record that can never fit. Admit that one, so that kgo
 	// fails it with the right error.
@@ -205,7 +205,11 @@ func (g *Gate) BufferedProduceBytes() int64 {
 // reject fails a record with err, through kgo; see rejections.
 func (g *Gate) reject(ctx context.Context, r *kgo.Record, promise func(*kgo.Record, error), err error) {
 	g.output.rejected.add(r, err)
-	g.cl.TryProduce(ctx, r, func(*kgo.Record, error) {
+	g.cl.TryProduce(ctx, r, func(_ *kgo.Record, kgoErr error) {
+		if kgoErr == nil {
+			// The record is in a transaction that lacks its input's offset, so that transaction must not commit.
+			_ = g.stop(kgovalue.Incompatible("it has produced a record without a topic"))
+		}
 		if promise != nil {
 			promise(r, err)
 		}

@@ -15,6 +15,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"example.com/readcommitted/internal/broker"
+	"example.com/readcommitted/internal/kgovalue"
 	"example.com/readcommitted/rcconsumer/internal/kgoopt"
 	"example.com/readcommitted/rcconsumer/internal/notify"
 )
@@ -81,7 +82,7 @@ func NewProducer(group string, ownHooks kgo.Opt, overrides []kgo.Opt, opts ...kg
 	kgoopt.Hide(all[:len(before)])
 	kgoopt.Hide(all[len(before)+len(opts):])
 	p.coordinator = &coordinator{cl: p.cl, group: group}
-	p.limit = max(kgoopt.Value[time.Duration](p.cl, kgo.TransactionTimeout), retryTimeout(p.cl, kmsg.EndTxn))
+	p.limit = max(kgovalue.TransactionTimeout.Of(p.cl), retryTimeout(p.cl, kmsg.EndTxn))
 	return p, nil
 }
 
@@ -232,7 +233,7 @@ func (p *Producer) Commit(ctx context.Context, offsets Offsets) error {
 func (p *Producer) commit(ctx context.Context, offsets Offsets) error {
 	req := offsets.Request
 	out := p.results
-	if err := out.check(identity{req.ProducerID, req.ProducerEpoch}); err != nil {
+	if err := cmp.Or(p.Err(), out.check(identity{req.ProducerID, req.ProducerEpoch})); err != nil {
 		return err
 	}
 	switch {
@@ -269,29 +270,35 @@ func (p *Producer) commit(ctx context.Context, offsets Offsets) error {
 //
 // kgo's session sends EndTxn once it has sent a TxnOffsetCommit of its own. It neither
 // retries nor reports a refusal of that request, so it cannot be given the offsets. Instead,
-// its pre-commit function sends them through the coordinator, and leaves the session a
+// they go through the coordinator first. The session's pre-commit function then leaves it a
 // TxnOffsetCommit for one topic without partitions, which commits nothing.
 func (p *Producer) commitThroughSession(ctx context.Context, offsets Offsets) error {
+	refusal := p.addOffsets(ctx, offsets) // why the transaction must not commit
+	p.requests.forgetOwnRequests()
+
+	// End runs after a refusal too. Only then does kgo know of the transaction, and with KIP-890, abort it under a
+	// new epoch.
 	sessionCtx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	var (
-		added   bool  // the coordinator has accepted the offsets
-		refusal error // or why not
-	)
-	// This runs inside End so that, with KIP-890, kgo aborts after any failure.
+	prepared := false
 	preCommit := func(kgoRequest *kmsg.TxnOffsetCommitRequest) error {
+		prepared = true
 		p.fillEmptyCommit(kgoRequest, offsets.Request)
-		refusal = p.addOffsets(ctx, offsets)
-		added = refusal == nil
-		if !added {
+		if kgoRequest.ProducerID != offsets.Request.ProducerID || kgoRequest.ProducerEpoch != offsets.Request.ProducerEpoch {
+			refusal = cmp.Or(refusal, errEpochChanged) // which has aborted the offsets
+		}
+		refusal = cmp.Or(refusal, p.Err()) // End has flushed, so Gate.reject has seen the result of each record
+		if refusal != nil {
 			// kgo would go on to commit the output without its offsets, and the input would be processed twice. With a
 			// cancelled context, it sends nothing more.
 			cancel()
 		}
-		p.requests.forgetOwnRequests()
 		return nil
 	}
 	committed, err := freshSession(p.session).End(kgo.PreTxnCommitFnContext(sessionCtx, preCommit), kgo.TryCommit)
+	if committed && (!prepared || refusal != nil) {
+		return unconfirmedError{kgovalue.Incompatible("a session has ended its transaction regardless of the function of PreTxnCommitFnContext")}
+	}
 	if committed {
 		p.coordinator.follow(p.requests.addsSent.Load())
 		return p.confirm(ctx, err)
@@ -299,7 +306,7 @@ func (p *Producer) commitThroughSession(ctx context.Context, offsets Offsets) er
 
 	// kgo returns false both if it never tried to commit, and if its EndTxn failed. It tries only after the response to
 	// its own TxnOffsetCommit. From then on, an error may hide a commit.
-	triedCommit := added && p.requests.offsetResponses.Load() > 0
+	triedCommit := refusal == nil && p.requests.offsetResponses.Load() > 0
 	if triedCommit && err != nil {
 		return p.confirm(ctx, err)
 	}

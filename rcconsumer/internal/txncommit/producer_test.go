@@ -363,3 +363,45 @@ func TestErrorClasses(t *testing.T) {
 	require.Equal(t, ErrAborted, Join(nil, ErrAborted))
 	require.Equal(t, ErrAborted, Join(ErrAborted, ErrAborted))
 }
+
+// restoringHook undoes blankTopic, like a kgo that reads a record's topic before its hooks.
+type restoringHook struct{ topic *string }
+
+func (h restoringHook) OnProduceRecordBuffered(r *kgo.Record) { r.Topic = *h.topic }
+
+func TestRejectedRecordThatKgoProducesIsNeverCommitted(t *testing.T) {
+	for name, commit := range map[string]func(*testProducer) error{
+		"End":         func(p *testProducer) error { return p.end(1) },
+		"idle commit": func(p *testProducer) error { return p.commitIdle(p.t.Context(), 1) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			kafkatest.Virtual(t, kafkatest.Config{}, func(t *testing.T, c *kafkatest.Cluster) {
+				p := &testProducer{t: t, cluster: c, topic: c.Topic(t, kafkatest.TopicConfig{})}
+				var err error
+				p.Producer, err = NewProducer("g", kgo.WithHooks(), []kgo.Opt{kgo.WithHooks(restoringHook{&p.topic})},
+					append(c.Options(), kgo.TransactionalID("id"))...)
+				require.NoError(t, err)
+				defer p.Close()
+				require.NoError(t, p.Begin(t.Context()))
+				p.reject(t.Context(), kgo.StringRecord("x"), nil, kgo.ErrAborting)
+				require.ErrorContains(t, commit(p), "a record without a topic")
+				require.EqualValues(t, -1, p.committed())
+			})
+		})
+	}
+}
+
+// kgo's godoc forbids a pre-commit function that blocks, so the offsets must be added before the session's End.
+func TestOffsetsAreAddedWithoutKgosTransactionLock(t *testing.T) {
+	forEachProtocol(t, func(t *testing.T, p *testProducer) {
+		offsets := p.offsets(1)
+		offsets.Optional = func(Partition) bool {
+			require.ErrorContains(t, p.cl.BeginTransaction(), "already in a transaction") // it takes that lock
+			return true
+		}
+		p.fail(kmsg.TxnOffsetCommit, kerr.TopicAuthorizationFailed, 1) // so that Optional is called
+		result := errNotRun
+		p.CommitIdle(t.Context(), offsets, func(err error) { result = err })
+		require.NoError(t, result)
+	})
+}

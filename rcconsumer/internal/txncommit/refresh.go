@@ -7,6 +7,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"example.com/readcommitted/internal/kgovalue"
 	"example.com/readcommitted/rcconsumer/internal/kgoopt"
 )
 
@@ -24,8 +25,8 @@ func refreshDefaults(opts []kgo.Opt) []kgo.Opt {
 	probes := []kgo.Opt{kgo.MetadataMinAge(refreshInterval), kgo.UnknownTopicRetries(0), kgo.RecordRetries(math.MaxInt32)}
 	applies := false
 	_ = kgoopt.Inspect(func(cl *kgo.Client) { // creating the client reports an error
-		applies = kgoopt.Value[time.Duration](cl, kgo.MetadataMinAge) == refreshInterval &&
-			kgoopt.Value[int64](cl, kgo.UnknownTopicRetries) <= 0 && kgoopt.Value[int64](cl, kgo.RecordRetries) >= math.MaxInt32
+		applies = kgovalue.MetadataMinAge.Of(cl) == refreshInterval &&
+			kgovalue.UnknownTopicRetries.Of(cl) <= 0 && kgovalue.RecordRetries.Of(cl) >= math.MaxInt32
 	}, slices.Concat(probes, opts)...)
 	if !applies {
 		// The application has chosen the interval, or a limit that counts refreshes. With one every 250 ms instead of

@@ -68,19 +68,29 @@ func (c unpooledContext) Value(key any) any {
 }
 
 // recycleKey is kgo's private key for a record's pools.
-var recycleKey = func() any {
-	spy := &keySpy{Context: context.Background()}
-	(&kgo.Record{Context: spy}).Recycle()
-	return spy.key
-}()
+var recycleKey = onlyKeyOf((*kgo.Record).Recycle)
 
-// keySpy remembers the key of the latest call of Value.
+// FindsPools reports whether this release of kgo keeps a record's pools in one context value. Otherwise a copy
+// would keep them, and its Recycle could free memory that other records use.
+func FindsPools() bool { return recycleKey != nil }
+
+// onlyKeyOf returns the key that use looks up in a record's context, or nil unless there is exactly one.
+func onlyKeyOf(use func(*kgo.Record)) any {
+	spy := &keySpy{Context: context.Background()}
+	use(&kgo.Record{Context: spy})
+	if len(spy.keys) != 1 {
+		return nil
+	}
+	return spy.keys[0]
+}
+
+// keySpy remembers the keys of the calls of Value.
 type keySpy struct {
 	context.Context
-	key any
+	keys []any
 }
 
 func (s *keySpy) Value(key any) any {
-	s.key = key
+	s.keys = append(s.keys, key)
 	return nil
 }

@@ -8,6 +8,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 	"golang.org/x/time/rate"
+
+	"example.com/readcommitted/internal/kgovalue"
 )
 
 // maxReadSize limits a single read, and therefore the delay after it. It is also
@@ -29,10 +31,10 @@ func withReadLimit(opts []kgo.Opt, mbPerSecond float64) ([]kgo.Opt, error) {
 		return nil, err
 	}
 	defer client.Close() // used only to look up the configured dialer
-	dial, _ := client.OptValue(kgo.Dialer).(func(context.Context, string, string) (net.Conn, error))
-	if dial == nil {
-		dial = (&net.Dialer{}).DialContext
+	if err := kgovalue.Verify(client); err != nil {
+		return nil, err
 	}
+	dial := kgovalue.Dialer.Of(client)
 	limiter := newReadLimiter(mbPerSecond)
 	return append(opts, kgo.DialTLSConfig(nil), kgo.Dialer(func(ctx context.Context, network, address string) (net.Conn, error) { // dial performs the TLS handshake
 		conn, err := dial(ctx, network, address)

@@ -16,6 +16,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kversion"
 
 	"example.com/readcommitted/internal/broker"
+	"example.com/readcommitted/internal/kgovalue"
 )
 
 // apiVersionsFallbacks are the last version before KIP-1242, the last without flexible encoding, and the first.
@@ -72,9 +73,7 @@ func (h *handshake) ignoredVersion(ctx context.Context, client *kgo.Client, time
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	req := kmsg.NewPtrApiVersionsRequest()
-	software := client.OptValues(kgo.SoftwareNameAndVersion)
-	req.ClientSoftwareName = software[0].(string)
-	req.ClientSoftwareVersion = software[1].(string)
+	req.ClientSoftwareName, req.ClientSoftwareVersion = kgovalue.Software(client)
 	resp, err := req.RequestWith(ctx, client.Broker(int(h.responder.Load())))
 	return err == nil && resp.Version <= apiVersionsFallbacks[0] // kgo has used the highest that it advertises
 }

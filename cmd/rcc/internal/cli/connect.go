@@ -14,6 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"example.com/readcommitted/cmd/rcc/internal/clientconf"
+	"example.com/readcommitted/internal/kgovalue"
 )
 
 const (
@@ -25,7 +26,7 @@ const (
 // Timeout returns the limit of one admin operation, including its retries.
 // request.timeout.ms raises it.
 func Timeout(client *kgo.Client) time.Duration {
-	return max(RequestTimeout, client.OptValue(kgo.RequestTimeoutOverhead).(time.Duration))
+	return max(RequestTimeout, kgovalue.RequestTimeoutOverhead.Of(client))
 }
 
 // ClientOptions returns the kgo options that all clients of a command share. [App.Dial] may add to
@@ -88,6 +89,10 @@ func (a *App) dialOnce(ctx context.Context, seeds []string, opts []kgo.Opt) (*kg
 		kgo.WithHooks(&a.connState), kgo.RequestRetries(3), kgo.RetryTimeout(dialTimeout), kgo.MetadataMinAge(100*time.Millisecond))...)
 	if err != nil {
 		return nil, &UsageError{Err: fmt.Errorf("brokers %s: %w", strings.Join(seeds, ","), err)}
+	}
+	if err := kgovalue.Verify(client); err != nil {
+		client.Close()
+		return nil, &UsageError{Err: err}
 	}
 	if err := a.ping(ctx, client, seeds); err != nil {
 		client.Close()

@@ -10,6 +10,7 @@ import (
 
 	"example.com/readcommitted/cmd/rcc/internal/cli"
 	"example.com/readcommitted/cmd/rcc/internal/leader"
+	"example.com/readcommitted/internal/kgovalue"
 	"example.com/readcommitted/rcconsumer"
 )
 
@@ -40,7 +41,7 @@ func (f *follower) watch(ctx context.Context, spec readSpec, ranges []offsetRang
 	for _, rng := range ranges {
 		counts[rng.topic]++
 	}
-	maxAge, _ := f.consumer.OptValue(kgo.MetadataMaxAge).(time.Duration)
+	maxAge := kgovalue.MetadataMaxAge.Of(f.consumer)
 
 	ctx, cancel := context.WithCancel(ctx)
 	var wg sync.WaitGroup

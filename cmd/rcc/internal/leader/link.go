@@ -3,10 +3,9 @@ package leader
 import (
 	"time"
 
-	"github.com/twmb/franz-go/pkg/kgo"
-
 	"example.com/readcommitted/internal/broker"
 	"example.com/readcommitted/internal/fetchsize"
+	"example.com/readcommitted/internal/kgovalue"
 )
 
 // link sizes the Fetch requests of a read at one broker.
@@ -19,10 +18,10 @@ type link struct {
 }
 
 // maxBytes returns fetch.max.bytes, which is at most receive.message.max.bytes.
-func (c *Client) maxBytes() int32 { return c.Kgo.OptValue(kgo.FetchMaxBytes).(int32) }
+func (c *Client) maxBytes() int32 { return kgovalue.FetchMaxBytes.Of(c.Kgo) }
 
 func (c *Client) newLink() *link {
-	overhead := c.Kgo.OptValue(kgo.RequestTimeoutOverhead).(time.Duration)
+	overhead := kgovalue.RequestTimeoutOverhead.Of(c.Kgo)
 	return &link{maxBytes: c.Throttle.FetchSize(c.maxBytes()), timeout: min(c.fetchTimeout(), remoteReadWait+overhead)}
 }
 

@@ -2,36 +2,39 @@ package kgoopt
 
 import (
 	"context"
-	"errors"
 	"reflect"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// PreTxnCommitFn is the argument of kgo.PreTxnCommitFnContext.
-type PreTxnCommitFn = func(*kmsg.TxnOffsetCommitRequest) error
-
-// PreTxnCommitKey returns the private context key of kgo.PreTxnCommitFnContext.
-// With a key of our own, an application's call of kgo's function would compile and
-// be ignored.
-func PreTxnCommitKey() (*string, error) {
-	if key := keyOf(kgo.PreTxnCommitFnContext(context.Background(), nil)); key != nil {
-		return key, nil
-	}
-	return nil, errors.New("cannot read kgo.PreTxnCommitFnContext with these versions of Go and franz-go")
-}
-
 // PreCommitFn is the argument of kgo.PreCommitFnContext.
 type PreCommitFn = func(*kmsg.OffsetCommitRequest) error
 
-var preCommitKey = keyOf(kgo.PreCommitFnContext(context.Background(), nil))
+// PreTxnCommitFn is the argument of kgo.PreTxnCommitFnContext.
+type PreTxnCommitFn = func(*kmsg.TxnOffsetCommitRequest) error
+
+// These are kgo's private context keys. With keys of our own, an application's call of kgo's functions
+// would compile and be ignored.
+var (
+	preCommitKey    = keyOf(kgo.PreCommitFnContext(context.Background(), keepRequest[kmsg.OffsetCommitRequest]))
+	preTxnCommitKey = keyOf(kgo.PreTxnCommitFnContext(context.Background(), keepRequest[kmsg.TxnOffsetCommitRequest]))
+)
+
+// keepRequest is a pre-commit function that changes nothing.
+func keepRequest[R kmsg.OffsetCommitRequest | kmsg.TxnOffsetCommitRequest](*R) error { return nil }
 
 // PreCommitFnOf returns the function that kgo.PreCommitFnContext has added to ctx, or nil. ctx may be nil.
 func PreCommitFnOf(ctx context.Context) (fn PreCommitFn) {
 	if ctx != nil {
 		fn, _ = ctx.Value(preCommitKey).(PreCommitFn)
 	}
+	return fn
+}
+
+// PreTxnCommitFnOf returns the function that kgo.PreTxnCommitFnContext has added to ctx, or nil.
+func PreTxnCommitFnOf(ctx context.Context) PreTxnCommitFn {
+	fn, _ := ctx.Value(preTxnCommitKey).(PreTxnCommitFn)
 	return fn
 }
 
