@@ -126,6 +126,9 @@ func TestRead(t *testing.T) {
 		"corrupt abort marker": {files{"0.log": log(txn(1, 0, 0), bt.Abort(1, 1).Flip(70), txn(1, 2, 2), bt.Commit(3, 1)), "0.txnindex": index(1, 0, 1, 2)}, "[2]", "corrupt .*crc.*78 bytes skipped"},
 		"corrupt records":      {files{"0.log": log(d(0, 1).InjectFault(bt.FaultLength, 1), d(2, 2))}, "[2]", "corrupt .*record 1"},
 		"repeated offset":      {files{"0.log": log(d(0, 1), d(1, 1), d(2, 2))}, "[0 1 2]", "corrupt .*out of order"},
+		"raised base offset":   {files{"0.log": log(d(0, 2), d(3, 3).Set(7, 67), d(4, 5), d(6, 6))}, "[0 1 2 4 5 6]", "corrupt .*ends at 67, but the next one starts at 4"},
+		"raised first batch":   {files{"0.log": log(d(0, 2).Set(7, 1), d(3, 3))}, "[3]", "corrupt .*ends at 3, but the next one starts at 3"},
+		"raised last batch":    {files{"0.log": log(d(0, 2), d(3, 3).Set(7, 67)), "4.log": log(d(4, 4))}, "[0 1 2 4]", "corrupt .*beyond its segment"},
 		"overlapping segments": {files{"0.log": log(d(0, 0), d(1, 1)), "1.log": log(d(1, 1))}, "[0 1]", "corrupt .*beyond its segment"},
 
 		"missing segment":            {files{"0.log": log(txn(1, 0, 0)), "5.log": log(txn(1, 5, 5), bt.Commit(6, 1))}, "[5]", "note .*1 to 4"},

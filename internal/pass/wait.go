@@ -22,7 +22,7 @@ func (s *Scanner) Settle(o Options) Result {
 // The error is that of the batch after the valid ones.
 func Headers(offset int64, records []byte, list []kmsg.FetchResponseTopicPartitionAbortedTransaction) (markerwait.Response, error) {
 	s, o := new(scratch), Options{Offset: offset, Wait: new(markerwait.Wait)}
-	err := s.readHeaders(&o, records, batchdecode.Next)
+	err := s.readHeaders(&o, o.bounds().skipRaised(records), batchdecode.Next)
 	s.rebaseFirst(&o, 0)
 	_, batches := new(s.listed(nil, list)).Split(s.firstFrom(offset))
 	return markerwait.Response{Batches: batches, List: list}, err

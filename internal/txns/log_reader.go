@@ -13,6 +13,7 @@ import (
 
 	"example.com/readcommitted/batchdecode"
 	"example.com/readcommitted/internal/broker"
+	"example.com/readcommitted/internal/pass"
 )
 
 // The size of a partition's part of a response doubles between these. Most lookups need only a few batches.
@@ -162,8 +163,8 @@ func (r *logReader) send(ctx context.Context, leader int32, req broker.FetchRequ
 func (c *logCursor) apply(part *kmsg.FetchResponseTopicPartition, responseBytes int) {
 	c.end = cmp.Or(c.end, part.HighWatermark)
 	from := c.next
-	for raw := part.RecordBatches; len(raw) > 0 && !c.done; {
-		b, rest, err := batchdecode.Next(raw)
+	for batches := pass.NewBatchReader(part.RecordBatches, from); !c.done; {
+		b, err := batches.Next()
 		if errors.Is(err, batchdecode.ErrTruncated) {
 			break
 		}
@@ -174,7 +175,6 @@ func (c *logCursor) apply(part *kmsg.FetchResponseTopicPartition, responseBytes 
 		}
 		c.err = err
 		c.done = c.done || !more || err != nil
-		raw = rest
 	}
 
 	// A broker gives the first partition with records a whole batch. Without any, compaction has removed the rest.

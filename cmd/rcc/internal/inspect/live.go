@@ -13,6 +13,7 @@ import (
 	"example.com/readcommitted/cmd/rcc/internal/cli"
 	"example.com/readcommitted/cmd/rcc/internal/leader"
 	"example.com/readcommitted/internal/broker"
+	"example.com/readcommitted/internal/pass"
 	"example.com/readcommitted/segment"
 )
 
@@ -145,8 +146,9 @@ type batchReader struct {
 // read adds the batches of a response, and returns the next offset to fetch.
 func (r *batchReader) read(raw []byte, from int64) (next int64, err error) {
 	var b segment.Batch
+	batches := pass.NewBatchReader(raw, from)
 	for next = from; next < r.end; {
-		b.Batch, raw, err = batchdecode.Next(raw)
+		b.Batch, err = batches.Next()
 		if errors.Is(err, batchdecode.ErrTruncated) && next > from {
 			break
 		}

@@ -85,7 +85,7 @@ func TestFetchResponses(t *testing.T) {
 		"written later":  {"compact", []fetched{head, batches(bt.Data(4, 9))}, "2 plain, 2 gaps"},
 		"partial batch":  {"delete", []fetched{batches(bt.Data(0, 1), bt.Data(2, 3).Cut(5)), batches(bt.Data(2, 3))}, "4 plain"},
 		"corrupt":        {"delete", []fetched{batches(bt.Data(0, 3).Flip(-1))}, "corrupt"},
-		"overlap":        {"delete", []fetched{batches(bt.Data(0, 1), bt.Data(1, 3))}, "overlaps"},
+		"overlap":        {"delete", []fetched{batches(bt.Data(0, 1), bt.Data(1, 3))}, "not above the previous batch"},
 		"same batch":     {"delete", []fetched{head}, "reading offset 2"},
 		"denied":         {"delete", []fetched{{ErrorCode: kerr.TopicAuthorizationFailed.Code}, head}, "TOPIC_AUTHORIZATION_FAILED"},
 		"broker's LSO":   {"delete", []fetched{batches(bt.Data(0, 3).Txn(7))}, "LSO 4"},

@@ -241,13 +241,19 @@ func (cur *Cursor) apply(f *Fetched, shared bool) error {
 		cur.Grow()
 		return nil
 	}
-	from := cur.Next
+	from, size := cur.Next, cur.Size
 	cur.Rewound = false
 	if err := cur.Consume(f); err != nil {
 		return finalError{err}
 	}
 	if cur.Next <= from && !cur.Rewound && cur.active() {
-		return errNoAdvance
+		if size >= baseResponseBytes {
+			return errNoAdvance
+		}
+		// After a batch with a raised base offset, Kafka begins too early, and a small response ends below Next.
+		cur.Size = size // Consume may have lowered it
+		cur.Grow()
+		return nil
 	}
 	cur.stalled = 0
 	cur.knownGap = gapBeforeCut(f.RecordBatches)

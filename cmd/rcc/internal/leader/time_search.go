@@ -8,6 +8,7 @@ import (
 	"example.com/readcommitted/batchdecode"
 	"example.com/readcommitted/cmd/rcc/internal/cli"
 	"example.com/readcommitted/internal/broker"
+	"example.com/readcommitted/internal/pass"
 	"example.com/readcommitted/segment"
 )
 
@@ -112,8 +113,8 @@ func (s *TimeSearch) cursor(p *Partition) *Cursor {
 	cur := &Cursor{Partition: p, Next: s.from, End: p.HW, Size: firstSearchBytes}
 	cur.Consume = func(f *Fetched) error {
 		cur.Grow()
-		for rest := f.RecordBatches; len(rest) > 0 && cur.Next < cur.End; {
-			raw, after, err := batchdecode.Next(rest)
+		for batches := pass.NewBatchReader(f.RecordBatches, cur.Next); cur.Next < cur.End; {
+			raw, err := batches.Next()
 			if errors.Is(err, batchdecode.ErrTruncated) { // a broker cuts the last batch at the size limit
 				return nil
 			}
@@ -127,7 +128,6 @@ func (s *TimeSearch) cursor(p *Partition) *Cursor {
 			if err != nil {
 				return err
 			}
-			rest = after
 			cur.Next = max(cur.Next, b.LastOffset()+1)
 			if s.Done() {
 				cur.End = cur.Next
