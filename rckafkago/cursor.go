@@ -225,14 +225,23 @@ func (r *Reader) setConsumerOffset(offset int64) {
 	r.consumer.SetOffsets(map[string]map[int32]kgo.EpochOffset{r.config.Topic: {int32(r.config.Partition): {Epoch: -1, Offset: offset}}})
 }
 
-// SetOffsetAt is like SetOffset, for the first message at or after t.
+// SetOffsetAt is like SetOffset, for the first message at or after t. If there is none yet, it sets
+// the current last stable offset, whereas kafka-go sets kafka.LastOffset.
 func (r *Reader) SetOffsetAt(ctx context.Context, t time.Time) error {
 	if r.cursor == nil {
 		return errHasGroup
+	}
+	// The end comes first. A later one could be past a message that has arrived since the search by time.
+	end, err := r.listOffset(ctx, kafka.LastOffset)
+	if err != nil {
+		return err
 	}
 	offset, err := r.listOffset(ctx, max(0, t.UnixMilli()))
 	if err != nil {
 		return err
 	}
-	return r.seek(offset) // -1, for no such message, is kafka.LastOffset
+	if offset < 0 {
+		offset = end
+	}
+	return r.seek(offset)
 }

@@ -47,7 +47,7 @@ func (r *replay) startOption() kgo.Offset {
 }
 
 // sinceMillis avoids the negative timestamps, which have other meanings.
-func (r *replay) sinceMillis() int64 { return max(1, r.since.UnixMilli()) }
+func (r *replay) sinceMillis() int64 { return max(0, r.since.UnixMilli()) }
 
 func (r *replay) run(ctx context.Context, w *Worker) error {
 	admin := kadm.NewClient(w.consumer.Kgo())

@@ -137,13 +137,13 @@ func (j *ResetJob) Timestamp(q QueryKind) int64 {
 		}
 		return timestampBefore(newest, spec.Lookback)
 	default:
-		return max(spec.At, 1)
+		return spec.At
 	}
 }
 
-// timestampBefore returns ms minus d, but at least 1 to avoid the special
-// timestamps.
-func timestampBefore(ms int64, d time.Duration) int64 { return max(ms-d.Milliseconds(), 1) }
+// timestampBefore returns ms minus d, but at least 0. ListOffsets gives the negative
+// timestamps other meanings.
+func timestampBefore(ms int64, d time.Duration) int64 { return max(ms-d.Milliseconds(), 0) }
 
 // outOfRangeTarget returns the reset offset according to kgo.ConsumeResetOffset.
 // lost reports that the log lost data at an unknown offset.

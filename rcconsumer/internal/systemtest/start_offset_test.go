@@ -204,3 +204,14 @@ func TestRealIdleTopicIsFetchedOncePerMaxWait(t *testing.T) {
 	l.nonTxnWriter(t, "plain").batch(t, 7, 1)
 	require.Equal(t, l.visible(7, false, 0, 1), col.PollTo(t, l.topic, 7, 1))
 }
+
+func TestRealStartAtTimeZeroIncludesTimestampZero(t *testing.T) {
+	t.Parallel()
+	c := kafkatest.Real(t, kafkatest.Config{})
+	topic := c.Topic(t, kafkatest.TopicConfig{Config: map[string]string{"retention.ms": "-1"}})
+	for _, millis := range []int64{0, 1} {
+		require.NoError(t, c.Client(t).ProduceSync(t.Context(), &kgo.Record{Topic: topic, Timestamp: time.UnixMilli(millis)}).FirstErr())
+	}
+	consumer := rctest.NewConsumer(t, c, consumeFrom(topic, 0, kgo.NewOffset().AfterMilli(0)))
+	require.Len(t, rctest.NewCollector(consumer).PollTo(t, topic, 0, 2), 2)
+}
