@@ -433,6 +433,18 @@ func TestRemovePartitionDiscardsPendingError(t *testing.T) {
 	})
 }
 
+func TestNegativePartitionIsSkipped(t *testing.T) {
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
+		env.Produce(rctest.Topic, 0, "a")
+		c := env.Consumer()
+		c.AddConsumePartitions(map[string]map[int32]kgo.Offset{rctest.Topic: {-1: rctest.Exactly(0), 0: rctest.Exactly(0)}})
+		require.Equal(t, []int64{0}, rctest.ReadOffsets(t, c, 1))
+		rctest.RequireEmptyPoll(t, c, time.Minute)
+		require.Empty(t, c.Health().Reasons)
+		require.Len(t, c.Positions(), 1)
+	})
+}
+
 func TestInvalidTopicNamesAreSkipped(t *testing.T) {
 	for name, opts := range map[string][]kgo.Opt{"direct": nil, "group": {kgo.ConsumerGroup("g")}} {
 		t.Run(name, func(t *testing.T) {
