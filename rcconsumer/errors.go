@@ -24,6 +24,8 @@ var ErrTopicRecreated = txncommit.ErrRecreated
 // it after all preceding records, and the position stays before the batch. To
 // skip the batch, call SetOffsets with LastOffset+1, unless LastOffset is -1.
 // Note that LastOffset comes from the batch header, which may itself be corrupt.
+// If the base offset is too high, the error has the offsets between the intact
+// batches instead. Those include a second batch if either may be the corrupt one.
 //
 // It wraps a *batchdecode.Error of class ErrCorrupt, ErrUnsupported or
 // ErrTooLarge. For ErrTooLarge it also wraps a *kgo.ErrDecompressTooLarge, the
@@ -165,6 +167,8 @@ func hasErrorCode(err error, codes ...*kerr.Error) bool {
 //   - a [*PollIntervalError], unless the member has left its group;
 //   - a *kgo.ErrDataLoss, although it deserves an alert: Kafka has lost records;
 //   - UNKNOWN_SERVER_ERROR, which [Consumer.Health] reports if it lasts;
+//   - OFFSET_OUT_OF_RANGE for an offset that the leader lists as in its log. Polls return that after about 10 s of
+//     refusals, and Health reports it too. The consumer keeps the offset, and retries;
 //   - the errors that only kgo.KeepRetryableFetchErrors returns.
 //
 // It is also false for the error of a [Position.Hold], except under [AnomalyFail]. That needs an operator, but an exit
@@ -187,7 +191,7 @@ func NeedsAction(err error) bool {
 	switch {
 	case err == nil, err == context.Canceled, err == context.DeadlineExceeded: //nolint:errorlint // a poll does not wrap them
 		return false
-	case errors.As(err, new(*kgo.ErrDataLoss)), errors.Is(err, kerr.UnknownServerError):
+	case errors.As(err, new(*kgo.ErrDataLoss)), errors.Is(err, kerr.UnknownServerError), errors.Is(err, partition.ErrOffsetRefused):
 		return false
 	case err == kerr.UnknownTopicID: //nolint:errorlint // from KeepRetryableFetchErrors; it is wrapped once it has lasted
 		return false

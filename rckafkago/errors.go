@@ -69,6 +69,11 @@ func isRecentRejection(err error) bool {
 	return broker.IsRejectedLogin(err) && !rcconsumer.NeedsAction(err)
 }
 
+// isRefusedOffset reports whether the leader refuses an offset of its log, which the consumer retries.
+func isRefusedOffset(err error) bool {
+	return errors.Is(err, kerr.OffsetOutOfRange) && !rcconsumer.NeedsAction(err)
+}
+
 func isRebalance(err error) bool {
 	return errors.Is(err, kerr.RebalanceInProgress) || errors.Is(err, kerr.IllegalGeneration) || errors.Is(err, kerr.UnknownMemberID)
 }

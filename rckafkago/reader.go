@@ -391,7 +391,7 @@ func (r *Reader) pollError(err error) error {
 	}
 	r.monitor.failed("fetching failed", err)
 	_, dataLoss := errors.AsType[*kgo.ErrDataLoss](err)
-	if dataLoss || isMissingTopic(err) || isRecentRejection(err) {
+	if dataLoss || isMissingTopic(err) || isRecentRejection(err) || isRefusedOffset(err) {
 		return nil
 	}
 	return toKafkaError(err)

@@ -180,6 +180,51 @@ func TestPartitionReader(t *testing.T) {
 	})
 }
 
+func TestSetOffsetAtMissesNoMessageAfterItsSearch(t *testing.T) {
+	withFixture(t, func(t *testing.T, f *fixture) {
+		r := f.reader(kafka.ReaderConfig{})
+		at := time.Now().Add(time.Hour)
+		require.NoError(t, r.SetOffsetAt(t.Context(), at))
+		f.Produce(t, f.topic, 0, kafkatest.Batch{Records: make([]kafkatest.Record, 1), Timestamp: at.UnixMilli()})
+		f.fetch(r, 8)
+	})
+}
+
+// An end that is listed second could be past a message that has arrived in between.
+func TestSetOffsetAtListsTheEndBeforeTheTime(t *testing.T) {
+	withFixture(t, func(t *testing.T, f *fixture) {
+		var timestamps []int64
+		f.Fake().ControlKey(kmsg.ListOffsets.Int16(), func(req kmsg.Request) (kmsg.Response, error, bool) {
+			f.Fake().KeepControl()
+			timestamps = append(timestamps, req.(*kmsg.ListOffsetsRequest).Topics[0].Partitions[0].Timestamp)
+			return nil, nil, false
+		})
+		at := time.Now().Add(time.Hour)
+		require.NoError(t, f.reader(kafka.ReaderConfig{}).SetOffsetAt(t.Context(), at))
+		require.Equal(t, []int64{kafka.LastOffset, at.UnixMilli()}, timestamps)
+	})
+}
+
+// kafka-go retries such an offset, and most of its programs exit at any error of a read.
+func TestRefusedOffsetIsNoErrorOfARead(t *testing.T) {
+	withFixture(t, func(t *testing.T, f *fixture) {
+		until := time.Now().Add(20 * time.Second)
+		f.Fake().ControlKey(kmsg.Fetch.Int16(), func(kreq kmsg.Request) (kmsg.Response, error, bool) {
+			f.Fake().KeepControl()
+			req := kreq.(*kmsg.FetchRequest)
+			if time.Now().After(until) || len(req.Topics) == 0 {
+				return nil, nil, false
+			}
+			refusal := kmsg.NewFetchResponseTopicPartition()
+			refusal.ErrorCode = kerr.OffsetOutOfRange.Code
+			topic := kmsg.FetchResponseTopic{Topic: f.topic, TopicID: req.Topics[0].TopicID, Partitions: []kmsg.FetchResponseTopicPartition{refusal}}
+			return &kmsg.FetchResponse{Version: req.Version, Topics: []kmsg.FetchResponseTopic{topic}}, nil, true
+		})
+		f.fetch(f.reader(kafka.ReaderConfig{MaxAttempts: 100}), 0)
+		require.True(t, time.Now().After(until))
+	})
+}
+
 func TestLastOffsetIncludesAnOpenTransaction(t *testing.T) {
 	withFixture(t, func(t *testing.T, f *fixture) {
 		open := f.Producer(t, kafkatest.ProducerConfig{TransactionalID: "open", Timeout: 15 * time.Minute})

@@ -56,7 +56,8 @@ func (p *State) awaitResetLocked(strategy resetStrategy) {
 func (p *State) handleOutOfRangeLocked() {
 	tries := 0
 	// The count raises the backoff if Fetch and ListOffsets keep disagreeing about this offset.
-	if p.reset.outOfRange && p.reset.from == p.cursor.Decided() {
+	// A successful Fetch ends the count, even if it is empty and leaves the offset as it is.
+	if p.reset.outOfRange && p.reset.from == p.cursor.Decided() && p.failures.fetch.Active() {
 		tries = p.reset.tries + 1
 	}
 
@@ -159,12 +160,7 @@ func (p *State) resolveOutOfRangeLocked(j *ResetJob) {
 	from := j.strategy.from
 	switch {
 	case from >= start && from <= end && !j.strategy.diverged:
-		// The offset is in range, so the error was spurious or stale. A reset would
-		// skip or repeat records.
-		p.cursor.Resume()
-		p.backOffLocked(backoff.Exponential(j.strategy.tries+1, 50*time.Millisecond, 2*time.Second))
-		p.failures.fetch.Fail(kerr.OffsetOutOfRange, time.Now())
-		p.events.Err = kerr.OffsetOutOfRange
+		p.retryRefusedOffsetLocked(j.strategy.tries + 1)
 		return
 	case p.env.ResetPolicy.NoReset:
 		err := p.outOfRangeError(&j.strategy, start, end)
@@ -188,6 +184,24 @@ func (p *State) resolveOutOfRangeLocked(j *ResetJob) {
 	p.reportOutOfRangeLocked(&j.strategy, start, to.Offset)
 	p.queueResetLocked(to, err)
 	p.events.Reset = &ResetEvent{From: from, To: to.Offset}
+}
+
+// ErrOffsetRefused is for an offset that Fetch keeps refusing, although ListOffsets shows it in the log.
+var ErrOffsetRefused = fmt.Errorf("the leader lists the offset as in its log, but keeps refusing it: %w", kerr.OffsetOutOfRange)
+
+// maxSilentRefusals lasts about 10 s. A new leader or a stale response causes fewer.
+const maxSilentRefusals = 9
+
+// retryRefusedOffsetLocked handles an OFFSET_OUT_OF_RANGE that was spurious or stale, because the offset is in range.
+// A reset would skip or repeat records.
+func (p *State) retryRefusedOffsetLocked(refusals int) {
+	p.cursor.Resume()
+	p.backOffLocked(backoff.Exponential(refusals, 50*time.Millisecond, 2*time.Second))
+	p.failures.fetch.Fail(kerr.OffsetOutOfRange, time.Now())
+	p.events.Err = kerr.OffsetOutOfRange
+	if refusals > maxSilentRefusals {
+		p.queueErrorLocked(p.wrapFetchError(ErrOffsetRefused))
+	}
 }
 
 // outOfRangeError returns the error for a partition under kgo.NoResetOffset.
