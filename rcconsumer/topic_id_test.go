@@ -1,6 +1,7 @@
 package rcconsumer_test
 
 import (
+	"context"
 	"slices"
 	"strconv"
 	"sync"
@@ -16,6 +17,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kversion"
 
 	"example.com/readcommitted/internal/testkit/batchtest"
+	"example.com/readcommitted/internal/testkit/kafkatest"
 	"example.com/readcommitted/rcconsumer"
 	"example.com/readcommitted/rcconsumer/internal/partition"
 	"example.com/readcommitted/rcconsumer/internal/rctest"
@@ -166,6 +168,39 @@ func TestEveryMemberCommitsInARecreatedTopic(t *testing.T) {
 				}
 				require.Equal(t, []int64{2, 2}, []int64{env.Committed(0), env.Committed(1)})
 			})
+		})
+	}
+}
+
+// An eager balancer revokes all partitions in any rebalance, so it is not among the cases.
+func TestRecreatedTopicHoldsUpNoOther(t *testing.T) {
+	for name, subscription := range map[string][]kgo.Opt{"named": nil, "regex": {kgo.ConsumeRegex()}} {
+		t.Run(name, func(t *testing.T) {
+			kafkatest.NeedsSynctests(t)
+			rctest.ForEachBalancer(t, 1, func(t *testing.T, env *rctest.Env, opts []kgo.Opt) {
+				require.NoError(t, env.CreateTopic("other", 1, nil))
+				var revoked atomic.Bool
+				onRevoked := rcconsumer.OnPartitionsRevoked(func(_ context.Context, _ *rcconsumer.Consumer, partitions map[string][]int32) {
+					revoked.CompareAndSwap(false, len(partitions["other"]) > 0)
+				})
+				m := env.Join(nil, slices.Concat(opts, subscription, []kgo.Opt{kgo.ConsumeTopics(rctest.Topic, "other"), onRevoked})...)
+				env.Produce(rctest.Topic, 0, "0")
+				env.Produce("other", 0, "1")
+				rctest.RequireConsumed(t, rctest.Numbers(0, 1), m)
+				env.Sleep(20 * time.Second)
+
+				env.RecreateTopic()
+				env.Produce(rctest.Topic, 0, "2")
+				const last = 40
+				for n := 3; n <= last; n++ {
+					value := strconv.Itoa(n)
+					env.Produce("other", 0, value)
+					env.Sleep(time.Second)
+					require.True(t, slices.ContainsFunc(m.Consumed(), func(r rctest.ConsumedRecord) bool { return r.Value == value }), "record %d is late", n)
+				}
+				rctest.RequireConsumed(t, rctest.Numbers(0, last), m)
+				require.False(t, revoked.Load())
+			}, "cooperative", "KIP-848")
 		})
 	}
 }

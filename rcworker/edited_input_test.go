@@ -334,36 +334,36 @@ func TestTransformEditsItsInputOnceDespiteARetryAndAborts(t *testing.T) {
 	}
 }
 
-// The transaction of the old topic's first input is refused. That cancels all calls, since its second input is still
-// running, and the new topic's input then gets another call without a retry. Only a KIP-848 member keeps its
-// partition for long enough; see recreate.
+// The transaction of a lost input is refused. That cancels all calls, since a later lost input is still
+// running, and the new log's input then gets another call without a retry.
 func TestEditsDoNotReachTheCallAfterALogChange(t *testing.T) {
 	withOutput(t, 1, func(t *testing.T, f *fixture) {
-		f.produce(0, "ah")
-		var oldCalls, newCalls atomic.Int32
+		var newCalls atomic.Int32
 		newRuns, began := context.WithCancel(t.Context())
 		defer began()
 		f.startTransform(rcworker.Config{Concurrency: 4, Transform: func(ctx context.Context, r *kgo.Record) ([]*kgo.Record, error) {
-			outputs := stripPrefix(r)
-			switch {
-			case string(r.Key) == "a":
-				oldCalls.Add(1)
+			switch string(r.Key) {
+			case "a", "b":
+				return nil, nil
+			case "s":
+				return nil, work(ctx, 3*time.Second)
+			case "t":
 				<-newRuns.Done()
-				return outputs, nil
-			case string(r.Key) == "h":
-				oldCalls.Add(1)
+				return nil, nil
+			case "h":
 				return nil, work(ctx, time.Hour)
-			case newCalls.Add(1) == 1:
+			}
+			outputs := stripPrefix(r)
+			if newCalls.Add(1) == 1 {
 				began()
 				return nil, work(ctx, time.Hour)
-			default:
-				return outputs, nil
 			}
-		}}, kgo.ServerSideBalancer())
-		f.await("the old calls", func() bool { return oldCalls.Load() == 2 })
-		f.recreate(topic, group)
+			return outputs, nil
+		}})
+		f.loseInputs("sth")
+		time.Sleep(4 * time.Second)
 		f.write(encodedInput("new", []byte("1234567")))
-		f.awaitCommit(0, 1)
+		f.awaitCommit(0, 5)
 		require.EqualValues(t, 2, newCalls.Load())
 		require.Equal(t, "34567", f.output())
 	})
