@@ -255,7 +255,7 @@ func (t *pollTimer) maybeRejoin() {
 	defer t.mu.Unlock()
 	if !t.resumed || !t.purged || slices.ContainsFunc(t.g.c.assignedTopics(), func(topic string) bool { return t.droppedTopics[topic] }) {
 		// A purge that kgo has yet to apply would remove the topics again, for good. And until their partitions are
-		// released, kgo would see no change of the subscription, so they would stay lost.
+		// released, the timer must stay expired, or onRevoked would not report them as lost.
 		return
 	}
 	t.g.restore(slices.Collect(maps.Keys(t.droppedTopics))...)

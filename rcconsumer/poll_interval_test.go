@@ -145,6 +145,30 @@ func TestMaxPollIntervalRejoinsAfterADelayedPurge(t *testing.T) {
 	})
 }
 
+// Under KIP-848, kgo revokes a purged topic only at the response to a heartbeat.
+func TestPartitionsAreLostEvenIfAPollPrecedesTheirRevocation(t *testing.T) {
+	rctest.ForEachBalancer(t, 1, func(t *testing.T, env *rctest.Env, opts []kgo.Opt) {
+		env.Produce(rctest.Topic, 0, "a")
+		var lost atomic.Bool
+		link := env.NewLink()
+		c := env.Consumer(rctest.InGroup(append(opts, rctest.ManualCommit, rcconsumer.MaxPollInterval(2*time.Second), link.Option(),
+			rcconsumer.OnPartitionsLost(func(context.Context, *rcconsumer.Consumer, map[string][]int32) { lost.Store(true) }))...)...)
+		rctest.Read(t, c, 1)
+		link.SetDelay(func(r testnet.Request) time.Duration {
+			if r.Key() != kmsg.ConsumerGroupHeartbeat {
+				return 0
+			}
+			return 3 * time.Second
+		})
+		env.Sleep(2100 * time.Millisecond)
+		var late *rcconsumer.PollIntervalError
+		require.ErrorAs(t, rctest.PollError(t, c).Err, &late)
+		require.False(t, lost.Load(), "the poll must come first")
+		require.Equal(t, []int64{0}, rctest.ReadOffsets(t, c, 1))
+		require.True(t, lost.Load())
+	}, "KIP-848")
+}
+
 func TestSubscriptionChangesWaitForTheRejoin(t *testing.T) {
 	rctest.ForEachBalancer(t, 1, func(t *testing.T, env *rctest.Env, opts []kgo.Opt) {
 		for _, name := range []string{"added", "purged"} {
