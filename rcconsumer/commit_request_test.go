@@ -14,6 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"example.com/readcommitted/internal/testkit/batchtest"
+	"example.com/readcommitted/internal/testkit/kgotest"
 	"example.com/readcommitted/rcconsumer"
 	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
@@ -179,6 +180,7 @@ func TestCommitResultsMatchKgo(t *testing.T) {
 }
 
 func TestCommitWithoutGroupMatchesKgo(t *testing.T) {
+	kgotest.SkipUnlessTested(t)
 	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 		env.Produce(rctest.Topic, 0, "a")
 		opts := append(env.Options(), kgo.ConsumeTopics(rctest.Topic))

@@ -10,6 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"example.com/readcommitted/internal/testkit/batchtest"
+	"example.com/readcommitted/internal/testkit/kgotest"
 	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
 
@@ -41,6 +42,7 @@ func allocationsPerFetch(t *testing.T, start func(*rctest.Env, ...kgo.Opt) rctes
 }
 
 func TestAllocationsPerFetch(t *testing.T) {
+	kgotest.SkipUnlessTested(t)
 	if raceDetector {
 		t.Skip("the race detector empties pools at random")
 	}

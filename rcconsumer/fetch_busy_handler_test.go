@@ -12,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"example.com/readcommitted/internal/testkit/batchtest"
+	"example.com/readcommitted/internal/testkit/kgotest"
 	"example.com/readcommitted/internal/testkit/testnet"
 	"example.com/readcommitted/rcconsumer"
 	"example.com/readcommitted/rcconsumer/internal/rctest"
@@ -75,6 +76,7 @@ func (s *liveStream) tail(c rctest.DirectClient, n, perPoll int, handler time.Du
 }
 
 func TestBusyHandlerCausesAboutAsManyFetchesAsWithKgo(t *testing.T) {
+	kgotest.SkipUnlessTested(t)
 	const records, partitions = 400, 6
 	for _, test := range []struct {
 		brokers, perPoll   int
@@ -281,7 +283,9 @@ func TestSlowHandlerCausesFewFetchesEvenIfItReadsItsPositions(t *testing.T) {
 				_, c := newBacklog(env, nearby)
 				return watchedConsumer{c}
 			})
-			require.LessOrEqual(t, ours, 2*kgos+5*5)
+			if kgotest.IsTested() {
+				require.LessOrEqual(t, ours, 2*kgos+5*5)
+			}
 			extra := 5 * 25   // each request is held back for at most 40 ms
 			if perPoll == 0 { // each poll empties the buffer, and first refreshes the end offsets
 				extra += int(5 * time.Second / handler)

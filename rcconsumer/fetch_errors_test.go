@@ -12,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"example.com/readcommitted/internal/testkit/batchtest"
+	"example.com/readcommitted/internal/testkit/kgotest"
 	"example.com/readcommitted/rcconsumer"
 	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
@@ -289,7 +290,9 @@ func TestOversizedFetchRequestIsReturnedToPolls(t *testing.T) {
 	rctest.WithEnv(t, 1, 90, func(t *testing.T, env *rctest.Env) {
 		opts := []kgo.Opt{kgo.ConsumeTopics(rctest.Topic), kgo.ConsumeStartOffset(kgo.NewOffset().At(0)), kgo.BrokerMaxWriteBytes(2048), kgo.ProducerBatchMaxBytes(512)}
 		opts = append(opts, kgo.DisableFetchSessions()) // kgo could add the partitions in several small requests
-		require.ErrorContains(t, rctest.Poll(env.KgoClient(opts...), time.Minute).Err(), "BrokerMaxWriteBytes", "kgo")
+		if kgotest.IsTested() {
+			require.ErrorContains(t, rctest.Poll(env.KgoClient(opts...), time.Minute).Err(), "BrokerMaxWriteBytes", "kgo")
+		}
 		c := env.Consumer(opts...)
 		require.ErrorContains(t, rctest.Poll(c, time.Minute).Err(), "BrokerMaxWriteBytes")
 		env.Sleep(time.Minute)

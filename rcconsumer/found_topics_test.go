@@ -13,6 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"example.com/readcommitted/internal/testkit/kafkatest"
+	"example.com/readcommitted/internal/testkit/kgotest"
 	"example.com/readcommitted/rcconsumer"
 	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
@@ -151,6 +152,7 @@ func TestRealPatternReadsACreatedTopic(t *testing.T) {
 				continue
 			}
 			t.Run(name+"/"+client, func(t *testing.T) {
+				kgotest.SkipControl(t, client)
 				t.Parallel()
 				kafkatest.EachVirtual(t, kafkatest.Config{}, func(t *testing.T, cluster *kafkatest.Cluster) {
 					first := cluster.Topic(t, kafkatest.TopicConfig{})

@@ -19,6 +19,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"example.com/readcommitted/internal/testkit/kgotest"
 	"example.com/readcommitted/internal/testkit/testnet"
 	"example.com/readcommitted/rcconsumer"
 	"example.com/readcommitted/rcconsumer/internal/rctest"
@@ -352,6 +353,7 @@ type memberAPI interface {
 }
 
 func TestGroupMethodsMatchKgoBeforeJoinAndAfterClose(t *testing.T) {
+	kgotest.SkipUnlessTested(t)
 	for name, opts := range map[string][]kgo.Opt{
 		"auto": nil, "marks": {kgo.AutoCommitMarks()}, "manual": {kgo.DisableAutoCommit()},
 	} {

@@ -12,11 +12,13 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"example.com/readcommitted/internal/testkit/kgotest"
 	"example.com/readcommitted/internal/testkit/testseed"
 	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
 
 func TestRebalanceCallbacksMatchKgo(t *testing.T) {
+	kgotest.SkipUnlessTested(t)
 	rctest.ForEachBalancer(t, 4, func(t *testing.T, env *rctest.Env, opts []kgo.Opt) {
 		opts = append(opts, kgo.DisableAutoCommit(), kgo.ConsumeTopics(rctest.Topic))
 		var ours, ref rctest.CallbackLog
@@ -146,7 +148,9 @@ func TestRandomGroupActivityMatchesKgo(t *testing.T) {
 			time.Sleep(10 * time.Millisecond)
 		}
 		for group, g := range groups {
-			require.Equal(t, want, g.values(), group)
+			if group != "kgo" || kgotest.IsTested() {
+				require.Equal(t, want, g.values(), group)
+			}
 			for _, m := range g.members {
 				m.leave()
 			}

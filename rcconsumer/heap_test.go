@@ -15,6 +15,7 @@ import (
 
 	"example.com/readcommitted/internal/testkit/batchtest"
 	"example.com/readcommitted/internal/testkit/kafkatest"
+	"example.com/readcommitted/internal/testkit/kgotest"
 	"example.com/readcommitted/internal/testkit/testnet"
 	"example.com/readcommitted/rcconsumer"
 	"example.com/readcommitted/rcconsumer/internal/rctest"
@@ -152,6 +153,7 @@ func testLiveHeapBound(t *testing.T, mode kgo.Opt) {
 }
 
 func TestFetchLimitsBoundTheLiveHeapAsInKgo(t *testing.T) {
+	kgotest.SkipUnlessTested(t)
 	for name, concurrent := range map[string]int{"one fetch": 1, "unlimited": -1} {
 		t.Run(name, func(t *testing.T) {
 			rctest.WithSerialEnv(t, 1, 10, func(t *testing.T, env *rctest.Env) {

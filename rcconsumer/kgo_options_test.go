@@ -14,6 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"example.com/readcommitted/internal/testkit/kgotest"
 	"example.com/readcommitted/rcconsumer"
 	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
@@ -109,6 +110,7 @@ func TestAssignmentWithoutCallbackIgnoresPollGate(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
+			kgotest.SkipControl(t, name)
 			rctest.WithEnv(t, 1, 2, func(t *testing.T, env *rctest.Env) {
 				var blocked atomic.Int32
 				other := env.KgoClient(rctest.InGroup(rctest.ManualCommit)...)

@@ -18,6 +18,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kversion"
 
 	"example.com/readcommitted/internal/testkit/kafkatest"
+	"example.com/readcommitted/internal/testkit/kgotest"
 	"example.com/readcommitted/rcconsumer"
 	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
@@ -285,6 +286,7 @@ func TestRealMemberThatJoinsAfterTheGrowthSkipsNothing(t *testing.T) {
 	for _, protocol := range []string{"range", "KIP-848"} {
 		for _, client := range []string{"kgo", "rcconsumer", "session"} {
 			t.Run(protocol+"/"+client, func(t *testing.T) {
+				kgotest.SkipControl(t, client)
 				t.Parallel()
 				kafkatest.EachVirtual(t, kafkatest.Config{}, func(t *testing.T, cluster *kafkatest.Cluster) {
 					topic, group := cluster.Topic(t, kafkatest.TopicConfig{}), kafkatest.Name(t)

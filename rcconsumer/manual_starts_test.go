@@ -10,6 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"example.com/readcommitted/internal/testkit/kafkatest"
+	"example.com/readcommitted/internal/testkit/kgotest"
 	"example.com/readcommitted/internal/testkit/testnet"
 	"example.com/readcommitted/rcconsumer"
 	"example.com/readcommitted/rcconsumer/internal/rctest"
@@ -89,6 +90,7 @@ func TestRealQuietPartitionOfACommittingLoopOutlastsARestart(t *testing.T) {
 	for _, protocol := range []string{"range", "KIP-848"} {
 		for _, client := range []string{"kgo", "rcconsumer"} {
 			t.Run(protocol+"/"+client, func(t *testing.T) {
+				kgotest.SkipControl(t, client)
 				t.Parallel()
 				kafkatest.EachVirtual(t, kafkatest.Config{}, func(t *testing.T, cluster *kafkatest.Cluster) {
 					topic := cluster.Topic(t, kafkatest.TopicConfig{Partitions: 2})

@@ -12,11 +12,13 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"example.com/readcommitted/internal/testkit/batchtest"
+	"example.com/readcommitted/internal/testkit/kgotest"
 	"example.com/readcommitted/rcconsumer"
 	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
 
 func TestPauseResultsMatchKgo(t *testing.T) {
+	kgotest.SkipUnlessTested(t)
 	type pauser interface {
 		PauseFetchTopics(topics ...string) []string
 		PauseFetchPartitions(partitions map[string][]int32) map[string][]int32

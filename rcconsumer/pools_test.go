@@ -9,6 +9,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"example.com/readcommitted/internal/testkit/batchtest"
+	"example.com/readcommitted/internal/testkit/kgotest"
 	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
 
@@ -57,6 +58,7 @@ func TestPoolCallsMatchKgo(t *testing.T) {
 			"rcconsumer": func(env *rctest.Env, opts ...kgo.Opt) rctest.Poller { return env.Consumer(opts...) },
 		} {
 			t.Run(name+"/"+client, func(t *testing.T) {
+				kgotest.SkipControl(t, client)
 				rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 					env.Stub(0, log...)
 					p := new(allKindsPool)

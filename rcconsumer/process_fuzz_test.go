@@ -15,6 +15,7 @@ import (
 	"example.com/readcommitted/batchdecode"
 	"example.com/readcommitted/internal/testkit/batchtest"
 	"example.com/readcommitted/internal/testkit/kafkatest"
+	"example.com/readcommitted/internal/testkit/kgotest"
 	"example.com/readcommitted/internal/testkit/testseed"
 	"example.com/readcommitted/rcconsumer"
 )
@@ -66,7 +67,9 @@ func checkResponse(t *testing.T, o rcconsumer.PassOptions, rp *kmsg.FetchRespons
 	t.Helper()
 	cmp := processWithBoth(o, rp)
 	requireInvariants(t, cmp)
-	requireAgreement(t, cmp)
+	if kgotest.IsTested() {
+		requireAgreement(t, cmp)
+	}
 	requireAliases(t, rp, cmp.ours.fp.Records)
 }
 

@@ -11,6 +11,7 @@ import (
 
 	"example.com/readcommitted/internal/testkit/batchtest"
 	"example.com/readcommitted/internal/testkit/kafkatest"
+	"example.com/readcommitted/internal/testkit/kgotest"
 	"example.com/readcommitted/rcconsumer"
 	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
@@ -45,6 +46,7 @@ func TestRealCommitIgnoresAProducedRecord(t *testing.T) {
 			for _, protocol := range []string{"range", "KIP-848"} {
 				for _, pollsCopy := range []bool{false, true} {
 					t.Run(fmt.Sprint(name, "/", client, "/", protocol, "/", pollsCopy), func(t *testing.T) {
+						kgotest.SkipControl(t, client)
 						t.Parallel()
 						kafkatest.EachVirtual(t, kafkatest.Config{}, func(t *testing.T, cluster *kafkatest.Cluster) {
 							topic, group := cluster.Topic(t, kafkatest.TopicConfig{}), kafkatest.Name(t)

@@ -21,6 +21,7 @@ import (
 	"github.com/twmb/franz-go/pkg/sasl/plain"
 	"github.com/twmb/franz-go/pkg/sasl/scram"
 
+	"example.com/readcommitted/internal/testkit/kgotest"
 	"example.com/readcommitted/internal/testkit/testnet"
 	"example.com/readcommitted/rcconsumer"
 	"example.com/readcommitted/rcconsumer/internal/rctest"
@@ -248,6 +249,7 @@ func TestReadAheadStaysWithinALimitOnLogins(t *testing.T) {
 }
 
 func TestLimitOnLoginsCostsAboutAsManyErrorsAsWithKgo(t *testing.T) {
+	kgotest.SkipUnlessTested(t)
 	skipLargeBacklog(t)
 	t.Parallel()
 	const members, records = 5, 200

@@ -13,6 +13,7 @@ import (
 
 	"example.com/readcommitted/internal/testkit/batchtest"
 	"example.com/readcommitted/internal/testkit/kafkatest"
+	"example.com/readcommitted/internal/testkit/kgotest"
 	"example.com/readcommitted/internal/testkit/testnet"
 	"example.com/readcommitted/rcconsumer"
 	"example.com/readcommitted/rcconsumer/internal/rctest"
@@ -118,7 +119,9 @@ func TestReadAheadCatchesUpFasterThanKgo(t *testing.T) {
 				b.readTo(records / 2) // the connections open
 				start := b.Total
 				took, _ := b.readTo(records)
-				require.Greater(t, float64(records-start)/took.Seconds()/kgoRate, test.speedup)
+				if kgotest.IsTested() {
+					require.Greater(t, float64(records-start)/took.Seconds()/kgoRate, test.speedup)
+				}
 				require.Less(t, float64(b.fetched())/(records*backlogRecordBytes), test.overhead)
 				require.LessOrEqual(t, b.link.Traffic().MaxOpen, ordinaryConnections+rcconsumer.DefaultReadAheadConnections)
 				require.LessOrEqual(t, slices.Max(env.PartitionLimits(0)), int32(5*rctest.MiB/2), "a kept record pins its response")
@@ -134,6 +137,7 @@ func TestReadAheadCatchesUpFasterThanKgo(t *testing.T) {
 }
 
 func TestManyPartitionsAreNoSlowerThanWithKgo(t *testing.T) {
+	kgotest.SkipUnlessTested(t)
 	skipLargeBacklog(t)
 	t.Parallel()
 	for name, test := range map[string]struct {

@@ -3,6 +3,7 @@ package rcconsumer_test
 import (
 	"context"
 	"errors"
+	"slices"
 	"testing"
 	"time"
 
@@ -12,6 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"example.com/readcommitted/internal/testkit/batchtest"
+	"example.com/readcommitted/internal/testkit/kgotest"
 	"example.com/readcommitted/rcconsumer"
 	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
@@ -114,9 +116,11 @@ func TestTruncationBelowPositionIsDataLoss(t *testing.T) {
 			require.Len(t, reqs, 1)
 			require.Equal(t, rctest.EpochQuery{Current: 8, Epoch: 7, Replica: -1, Version: 4}, reqs[0])
 
-			ref, _, _ := runTruncation(t, true, rctest.EpochEnd(7, 60), opts...)
-			require.Equal(t, ref.lost, ours.lost)
-			require.Equal(t, [2]any{ref.resumedAt, ref.got}, [2]any{ours.resumedAt, ours.got})
+			if kgotest.IsTested() {
+				ref, _, _ := runTruncation(t, true, rctest.EpochEnd(7, 60), opts...)
+				require.Equal(t, ref.lost, ours.lost)
+				require.Equal(t, [2]any{ref.resumedAt, ref.got}, [2]any{ours.resumedAt, ours.got})
+			}
 		})
 	}
 }
@@ -129,7 +133,7 @@ func TestValidPositionIsKept(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			for _, useKgo := range []bool{false, true} {
+			for _, useKgo := range slices.Compact([]bool{false, kgotest.IsTested()}) {
 				r, resets, reqs := runTruncation(t, useKgo, end)
 				require.Equal(t, truncationResult{resumedAt: 100, got: rctest.OffsetRange(100, 109)}, r)
 				require.Empty(t, resets)
@@ -144,16 +148,16 @@ func TestUnknownEpochFollowsResetPolicy(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			ours, resets, _ := runTruncation(t, false, rctest.EpochEnd(-1, -1), opts...)
-			ref, _, _ := runTruncation(t, true, rctest.EpochEnd(-1, -1), opts...)
-			if name == "none" {
-				require.Equal(t, truncationResult{resumedAt: 100, got: rctest.OffsetRange(100, 109)}, ref, "kgo")
+			if kgotest.IsTested() {
+				ref, _, _ := runTruncation(t, true, rctest.EpochEnd(-1, -1), opts...)
 				require.Equal(t, ref, ours)
+			}
+			if name == "none" {
+				require.Equal(t, truncationResult{resumedAt: 100, got: rctest.OffsetRange(100, 109)}, ours)
 				require.Empty(t, resets)
 				return
 			}
-			require.NotNil(t, ref.lost)
-			require.Equal(t, ref.lost, ours.lost)
-			require.Equal(t, [2]any{ref.resumedAt, ref.got}, [2]any{ours.resumedAt, ours.got})
+			require.NotNil(t, ours.lost)
 			require.Equal(t, [][2]int64{{100, ours.lost.ResetTo}}, resets)
 		})
 	}
@@ -187,7 +191,9 @@ func TestNoResetOffsetStopsInAReplacedLog(t *testing.T) {
 		})
 		return r
 	}
-	require.Equal(t, truncationResult{got: rctest.OffsetRange(100, 109)}, run(true), "kgo skips the first 100 records of the new log")
+	if kgotest.IsTested() {
+		require.Equal(t, truncationResult{got: rctest.OffsetRange(100, 109)}, run(true), "kgo skips the first 100 records of the new log")
+	}
 	require.Equal(t, truncationResult{err: &rcconsumer.LogTruncationError{Topic: rctest.Topic, Offset: 100, Epoch: 7}}, run(false))
 }
 
@@ -221,8 +227,10 @@ func TestStartWithAnEpochIsValidated(t *testing.T) {
 			require.Equal(t, rctest.OffsetRange(80, 119), ours.got)
 			require.Equal(t, [][2]int64{{100, 80}}, resets)
 			require.Equal(t, []rctest.EpochQuery{{Current: 5, Epoch: 4, Replica: -1, Version: 4}}, reqs)
-			ref, _, _ := startWithEpoch(t, true, rctest.EpochEnd(4, 80), opts...)
-			require.Equal(t, ref, ours)
+			if kgotest.IsTested() {
+				ref, _, _ := startWithEpoch(t, true, rctest.EpochEnd(4, 80), opts...)
+				require.Equal(t, ref, ours)
+			}
 		})
 	}
 }
@@ -235,8 +243,10 @@ func TestStartWithUnknownEpochIsKept(t *testing.T) {
 			require.Equal(t, truncationResult{resumedAt: 100, got: rctest.OffsetRange(100, 119)}, ours)
 			require.Empty(t, resets)
 			require.Len(t, reqs, 1)
-			ref, _, _ := startWithEpoch(t, true, rctest.EpochEnd(-1, -1), opts...)
-			require.Equal(t, ref, ours)
+			if kgotest.IsTested() {
+				ref, _, _ := startWithEpoch(t, true, rctest.EpochEnd(-1, -1), opts...)
+				require.Equal(t, ref, ours)
+			}
 		})
 	}
 }

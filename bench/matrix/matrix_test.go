@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"example.com/readcommitted/conformance"
+	"example.com/readcommitted/internal/testkit/kgotest"
 )
 
 const (
@@ -39,6 +40,7 @@ func TestGoPrograms(t *testing.T) {
 	} {
 		argv := strings.Fields(program.command)
 		t.Run(argv[0], func(t *testing.T) {
+			kgotest.SkipControl(t, argv[0])
 			t.Parallel()
 			report := filepath.Join(t.TempDir(), "report.json")
 			args := []string{"check", "client", "--report", report, "--", filepath.Join(bin, argv[0])}

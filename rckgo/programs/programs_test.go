@@ -14,6 +14,7 @@ import (
 
 	"example.com/readcommitted/internal/localkafka"
 	"example.com/readcommitted/internal/testkit/kafkatest"
+	"example.com/readcommitted/internal/testkit/kgotest"
 )
 
 // program describes a test program and its expected behaviour.
@@ -150,10 +151,12 @@ func (r *result) run(t *testing.T, data *fixture, built binaries) {
 			r.lag[v] = data.lag(t, group)
 		}
 	}
-	kgo, rckgo := r.got[variantKgo], r.got[variantRckgo]
-	require.Equal(t, kgo.records, rckgo.records, "printed records differ between kgo and rckgo")
-	require.Equal(t, kgo.notes, rckgo.notes, "notes differ between kgo and rckgo")
-	require.Equal(t, kgo.written, rckgo.written, "produced records differ between kgo and rckgo")
+	if kgotest.IsTested() {
+		kgo, rckgo := r.got[variantKgo], r.got[variantRckgo]
+		require.Equal(t, kgo.records, rckgo.records, "printed records differ between kgo and rckgo")
+		require.Equal(t, kgo.notes, rckgo.notes, "notes differ between kgo and rckgo")
+		require.Equal(t, kgo.written, rckgo.written, "produced records differ between kgo and rckgo")
+	}
 	r.requireCommitted(t, data)
 	r.requireLag(t)
 	r.equal = true
@@ -167,6 +170,9 @@ func (r *result) requireCommitted(t *testing.T, data *fixture) {
 		return
 	}
 	for v, out := range r.got {
+		if v == variantKgo && !kgotest.IsTested() {
+			continue
+		}
 		if r.program.subset > 0 {
 			for key, lines := range out.deduplicated() {
 				require.Subset(t, data.lines()[key], lines, "records printed by %s", v)
@@ -184,7 +190,9 @@ func (r *result) requireLag(t *testing.T) {
 	if !r.program.group {
 		return
 	}
-	require.Equal(t, r.program.keepsMarkers, r.lag[variantKgo] == 0, "kgo's lag is %d; it must be zero only with KeepControlRecords", r.lag[variantKgo])
+	if kgotest.IsTested() {
+		require.Equal(t, r.program.keepsMarkers, r.lag[variantKgo] == 0, "kgo's lag is %d; it must be zero only with KeepControlRecords", r.lag[variantKgo])
+	}
 	if r.program.exactOffsets {
 		require.Equal(t, r.lag[variantKgo], r.lag[variantRckgo], "exact offsets must leave the same lag in both variants")
 		return
@@ -260,7 +268,9 @@ func TestGroupSwitchesBackAndForth(t *testing.T) {
 			cluster.Producer(t, kafkatest.ProducerConfig{TransactionalID: kafkatest.Name(t)}))
 		whole.add(consume(variantKgo, data.count()-whole.count(), "400ms"))
 		require.Equal(t, data.lines(), whole.records, "combined records of all runs")
-		require.Positive(t, data.lag(t, group), "lag after kgo read the rest")
+		if kgotest.IsTested() {
+			require.Positive(t, data.lag(t, group), "lag after kgo read the rest")
+		}
 
 		require.Zero(t, consume(variantRckgo, 0, "400ms").count(), "records left to consume")
 		require.Zero(t, data.lag(t, group), "lag after switching to rckgo")

@@ -13,6 +13,8 @@ import (
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"example.com/readcommitted/internal/testkit/kgotest"
 )
 
 var loadOnce = sync.OnceValues(func() ([]Scenario, error) { return Load(os.DirFS("../../../testdata/scenarios")) })
@@ -35,6 +37,7 @@ type outcome struct {
 // implementation. kgo must disagree exactly where a scenario declares "kgo
 // differs".
 func TestScenariosAgreeWithKgo(t *testing.T) {
+	kgotest.SkipUnlessTested(t)
 	for _, s := range load(t) {
 		t.Run(s.Name, func(t *testing.T) {
 			committed := outcome{s.Visible, s.Next, s.ErrClass != NoError}

@@ -14,6 +14,7 @@ import (
 
 	"example.com/readcommitted/internal/testkit/batchtest"
 	"example.com/readcommitted/internal/testkit/kafkatest"
+	"example.com/readcommitted/internal/testkit/kgotest"
 	"example.com/readcommitted/internal/testkit/testseed"
 	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
@@ -69,10 +70,13 @@ func (c *comparison) run() {
 		c.want = append(c.want, want)
 		total += len(want)
 	}
-	c.kgos = c.program.run(c.t, c.workload, c.history, total, true)
 	c.ours = c.program.run(c.t, c.workload, c.history, total, false)
+	c.kgos = c.ours // without a control, the checks against the log remain
+	if kgotest.IsTested() {
+		c.kgos = c.program.run(c.t, c.workload, c.history, total, true)
+	}
 	assert.Subset(c.t, c.kgos.errors, c.ours.errors, "poll errors")
-	if !c.checkRecords() {
+	if !c.checkRecords("the consumer", &c.ours) || !c.checkRecords("kgo", &c.kgos) {
 		return
 	}
 	c.checkShares()
@@ -84,17 +88,15 @@ func (c *comparison) run() {
 	c.checkDownload()
 }
 
-func (c *comparison) checkRecords() bool {
-	for name, o := range map[string]*outcome{"kgo": &c.kgos, "the consumer": &c.ours} {
-		got := make([][]int64, c.Partitions)
-		for _, d := range o.deliveries {
-			got[d.partition] = append(got[d.partition], d.offset)
-		}
-		for p, want := range c.want {
-			if !slices.EqualFunc(want, got[p], func(r record, offset int64) bool { return r.offset == offset }) {
-				c.t.Errorf("records: %s returned %d of partition %d, want %d", name, len(got[p]), p, len(want))
-				return false
-			}
+func (c *comparison) checkRecords(name string, o *outcome) bool {
+	got := make([][]int64, c.Partitions)
+	for _, d := range o.deliveries {
+		got[d.partition] = append(got[d.partition], d.offset)
+	}
+	for p, want := range c.want {
+		if !slices.EqualFunc(want, got[p], func(r record, offset int64) bool { return r.offset == offset }) {
+			c.t.Errorf("records: %s returned %d of partition %d, want %d", name, len(got[p]), p, len(want))
+			return false
 		}
 	}
 	return true

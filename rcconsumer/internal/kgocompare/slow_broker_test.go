@@ -15,6 +15,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"example.com/readcommitted/internal/testkit/kafkatest"
+	"example.com/readcommitted/internal/testkit/kgotest"
 	"example.com/readcommitted/internal/testkit/testnet"
 	"example.com/readcommitted/rcconsumer"
 )
@@ -114,10 +115,13 @@ func TestMemberKeepsItsSessionOnSlowBrokers(t *testing.T) {
 	for _, s := range slowClusters() {
 		t.Run(fmt.Sprintf("%+v", s), func(t *testing.T) {
 			t.Parallel()
-			kgoLosses, kgos := s.run(t, true)
 			losses, ours := s.run(t, false)
-			assert.Zero(t, kgoLosses)
 			assert.Zero(t, losses)
+			if !kgotest.IsTested() {
+				return
+			}
+			kgoLosses, kgos := s.run(t, true)
+			assert.Zero(t, kgoLosses)
 			// The consumer needs metadata beside the kgo client that is its group member, and verifies
 			// topic IDs while Fetch responses are rare.
 			limit := 3*kgos.Requests[kmsg.Metadata] + int(slowFor/(10*time.Second))

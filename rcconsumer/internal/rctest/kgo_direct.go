@@ -8,6 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"example.com/readcommitted/internal/testkit/kgotest"
 	"example.com/readcommitted/rcconsumer"
 )
 
@@ -45,6 +46,7 @@ func ForBothClients(t *testing.T, script func(t *testing.T, env *Env, start func
 	t.Parallel()
 	for _, kind := range []string{"kgo", "rcconsumer"} {
 		t.Run(kind, func(t *testing.T) {
+			kgotest.SkipControl(t, kind)
 			WithEnv(t, 2, 3, func(t *testing.T, env *Env) {
 				require.NoError(t, env.CreateTopic("other", 2, nil))
 				for p := range int32(3) {

@@ -11,11 +11,14 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"example.com/readcommitted/internal/testkit/kgotest"
 )
 
 func TestGeneratedFileIsUpToDate(t *testing.T) {
 	want, err := generate()
-	require.NoError(t, err)
+	require.NoError(t, err, "with any version, each declaration that refers to kgo.Client needs an override")
+	kgotest.SkipUnlessTested(t)
 	got, err := os.ReadFile("../../generated.go")
 	require.NoError(t, err)
 	require.Equal(t, string(want), string(got), "run go generate ./rckgo")
@@ -23,6 +26,7 @@ func TestGeneratedFileIsUpToDate(t *testing.T) {
 
 // The generated names and the overrides together equal kgo's exported names.
 func TestAllKgoNamesAreDeclared(t *testing.T) {
+	kgotest.SkipUnlessTested(t)
 	kgo, err := load("github.com/twmb/franz-go/pkg/kgo")
 	require.NoError(t, err)
 	want := []string{"TransactSession", "NewTransactSession"} // the only additions

@@ -2,7 +2,6 @@
 // covers every exported name that rckgo does not override.
 //
 //	generate -o FILE   write the file
-//	generate -check    check that generation succeeds
 //
 // It fails if a kgo declaration refers to *kgo.Client and has no override.
 // Re-exporting that declaration would expose a client that lacks the consumer's
@@ -20,10 +19,9 @@ import (
 
 func main() {
 	out := flag.String("o", "", "file to write")
-	check := flag.Bool("check", false, "check that generation succeeds, without writing a file")
 	flag.Parse()
-	if flag.NArg() > 0 || (*out == "") != *check {
-		fmt.Fprintln(os.Stderr, "usage: generate -o FILE | generate -check")
+	if flag.NArg() > 0 || *out == "" {
+		fmt.Fprintln(os.Stderr, "usage: generate -o FILE")
 		os.Exit(2)
 	}
 	if err := run(*out); err != nil {
@@ -32,10 +30,10 @@ func main() {
 	}
 }
 
-// run generates the source and writes it to file, unless file is empty.
+// run generates the source and writes it to file.
 func run(file string) error {
 	source, err := generate()
-	if err != nil || file == "" {
+	if err != nil {
 		return err
 	}
 	return os.WriteFile(file, source, 0o644)
