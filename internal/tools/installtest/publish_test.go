@@ -62,6 +62,12 @@ func (c clone) stubInstallation(status int) {
 		fmt.Sprintf("package installtest\nimport (\"os\"; \"testing\")\nfunc TestMain(*testing.M) { os.Exit(%d) }\n", status))
 }
 
+// stubNewest does the same for the release's check of the newest dependencies, whose result also changes without a commit.
+func (c clone) stubNewest(status int) {
+	c.t.Helper()
+	c.commit(".ci/newest", fmt.Sprintf("#!/bin/sh\nexit %d\n", status))
+}
+
 // state describes the clone's changed files, references and checkouts.
 func (c clone) state() string {
 	c.t.Helper()
@@ -126,6 +132,9 @@ func TestReleaseTagsOnlyACheckedCommit(t *testing.T) {
 	c.stubInstallation(1)
 	c.requireRefusal("v1.7.0 cannot be installed", ".ci/release", "v1.7.0")
 	c.stubInstallation(0)
+	c.stubNewest(1)
+	c.requireRefusal("does not work with the newest dependencies", ".ci/release", "v1.7.0")
+	c.stubNewest(0)
 
 	c.requireRefusal("usage", ".ci/release")
 	for _, bad := range []string{"", "1.7.0", "v1.7", "v1.07.0", "v1.7.0-rc.01", "v1.7.0+build", "v1.7.0 "} {
@@ -190,6 +199,7 @@ func TestRejectedPushPublishesNothingAndCanBeUndone(t *testing.T) {
 	c := newClone(t)
 	c.run(".ci/rename", newPath)
 	c.stubInstallation(0)
+	c.stubNewest(0)
 	origin := t.TempDir()
 	c.run("git", "clone", "--bare", "--shared", ".", origin)
 	c.run("git", "remote", "set-url", "origin", origin)
@@ -213,6 +223,7 @@ func TestPublishedCopyPassesTheStaticChecks(t *testing.T) {
 	}
 	c := newClone(t)
 	c.run(".ci/rename", newPath)
+	c.stubNewest(0)
 	c.run(".ci/release", workspace(t).Replace[0].Old.Version)
 	c.run("env", "-u", "CI_RESULTS", ".ci/run", "--job", "static")
 }
