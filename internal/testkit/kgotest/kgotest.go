@@ -12,24 +12,23 @@ import (
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kgo"
-)
 
-// testedVersion is the franz-go in the library's go.mod.
-const testedVersion = "v1.22.6"
+	"example.com/readcommitted/internal/kgovalue"
+)
 
 // IsTested reports whether this build has the franz-go whose results the tests pin.
 func IsTested() bool {
 	// A test binary's build information lists no dependencies, but the path of a source file has its module's version.
 	pc := reflect.ValueOf(kgo.NewClient).Pointer()
 	file, _ := runtime.FuncForPC(pc).FileLine(pc)
-	return strings.Contains(file, "/franz-go@"+testedVersion+"/")
+	return strings.Contains(file, "/franz-go@"+kgovalue.TestedVersion+"/")
 }
 
 // SkipUnlessTested skips a test or subtest that checks only kgo's results, or only that ours equal them.
 func SkipUnlessTested(t testing.TB) {
 	t.Helper()
 	if !IsTested() {
-		t.Skip("it pins the results of franz-go " + testedVersion)
+		t.Skip("it pins the results of franz-go " + kgovalue.TestedVersion)
 	}
 }
 
