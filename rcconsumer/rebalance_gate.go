@@ -102,7 +102,7 @@ func (g *rebalanceGate) beginRevoke() {
 	bypassed := g.heldInKgo && local == nil
 	g.mu.Unlock()
 	if bypassed {
-		g.c.injectError("", -1, kgovalue.Incompatible("it has begun a rebalance before AllowRebalance"))
+		g.c.injectError("", -1, kgovalue.Incompatible("it has begun a rebalance before AllowRebalance (or the program has called that method of Kgo(), instead of the consumer's)"))
 	}
 	if local == nil {
 		return

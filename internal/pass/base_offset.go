@@ -52,11 +52,11 @@ func baseOffsetOf(batch []byte) int64 {
 func offsetCount(b Batch) int64 { return b.LastOffset() - b.BaseOffset() + 1 }
 
 // overlapAfter compares a batch with the rest of its response. It ignores an overlap for which the second batch is to
-// blame: no batch precedes offset 0, and a first batch at the fetch offset is where it is expected. The log may then
-// have an offset twice (KAFKA-7866).
+// blame: no batch precedes offset 0, and a first batch at the fetch offset is where it is expected, unless the second
+// one is lower still. The log may have an offset twice (KAFKA-7866).
 func (r responseBounds) overlapAfter(first Batch, rest []byte) (o overlap, found bool) {
 	o = overlap{first: first.BaseOffset(), second: baseOffsetOf(rest), third: -1}
-	if o.second <= 0 || o.second > first.LastOffset() || o.first == r.fetchOffset {
+	if o.second <= 0 || o.second > first.LastOffset() || (o.first == r.fetchOffset && o.first <= o.second) {
 		return o, false
 	}
 
@@ -87,10 +87,15 @@ func (r responseBounds) skipRaised(records []byte) []byte {
 		return records
 	}
 	// Without the proof, the first batch may be intact, and its records would be lost without an error.
-	if o, found := r.overlapAfter(first, rest); found && o.proven && o.second <= r.fetchOffset {
-		return rest
+	o, found := r.overlapAfter(first, rest)
+	if !found || !o.proven || o.second > r.fetchOffset {
+		return records
 	}
-	return records
+	// If both batches are in order and have the fetch offset, the log may have that offset twice.
+	if o.first <= o.second && o.second < r.fetchOffset && (o.third < 0 || r.fetchOffset < o.third) {
+		return records
+	}
+	return rest
 }
 
 // checkBase verifies the base offset of a batch, given the rest of its response. end follows the previous batch, and is

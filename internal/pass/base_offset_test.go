@@ -39,6 +39,7 @@ func TestCorruptBaseOffset(t *testing.T) {
 		"across it":                     {10, 20, log{moved(10, 19, 11)}, nil, []int64{10, -1}},
 		"after the seek":                {4, 100, log{moved(3, 3, 67), d(4, 4), d(5, 5)}, []int64{4, 5}, nil},
 		"after a seek into its offsets": {20, 100, log{moved(10, 19, 12), d(20, 29), d(30, 30)}, []int64{20, 30}, nil},
+		"fetched at the raised offset":  {5, 100, log{moved(3, 3, 5), d(4, 4), d(5, 5), d(6, 6)}, []int64{5, 6}, nil},
 		"after a seek to the last":      {4, 5, log{moved(3, 3, 67), d(4, 4)}, []int64{4}, nil},
 
 		"lowered":                        {2, 100, log{d(2, 2), d(3, 3), moved(4, 4, 3), d(5, 5)}, []int64{2, 3}, []int64{3, 3}},
@@ -46,6 +47,7 @@ func TestCorruptBaseOffset(t *testing.T) {
 		"either one":                     {0, 100, log{d(0, 0), d(8, 8), moved(12, 12, 4), d(13, 13)}, []int64{0}, []int64{1, 12}},
 		"either one, after a seek":       {4, 100, log{d(8, 8), moved(12, 12, 4)}, nil, []int64{4, -1}},
 		"an offset twice":                {10, 100, log{d(10, 12), d(10, 11), d(12, 12)}, []int64{10}, []int64{10, 11}},
+		"the same, fetched inside":       {11, 100, log{d(10, 12), d(10, 12), d(13, 13)}, nil, []int64{11, 12}},
 		"written during the Fetch":       {2, 3, log{d(2, 2), d(3, 3), d(4, 9)}, []int64{2, 3, 4}, nil},
 		"the same after a compacted gap": {0, 3, log{d(3, 9)}, []int64{3}, nil},
 		"no high watermark":              {0, -1, log{d(3, 9)}, []int64{3}, nil},
