@@ -324,6 +324,8 @@ func (h *history) startMember(transactionalID string) *historyMember {
 	}))
 	if h.clean { // unlike Kafka, kfake expires a member that waits for its JoinGroup response during another's drain
 		opts = append(opts, kgo.SessionTimeout(45*time.Second))
+		// Under KIP-848, kgo sends no heartbeats for the rest of a drain if the assignment changes again, as at a purge.
+		h.Fake().SetGroupConfigs(group, map[string]string{"consumer.session.timeout.ms": "45000"})
 	}
 	switch {
 	case h.transforms != nil:
