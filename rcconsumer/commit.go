@@ -45,8 +45,8 @@ func (c *Consumer) CommitMarkedOffsets(ctx context.Context) error {
 // of their partitions, and returns the first error. The commit advances past the
 // markers and aborted data that follow the last record. Records below the
 // committed offset have no effect. Nor has a polled record whose Produce has completed,
-// which overwrites its offset; a later record of its partition covers it. Do not pass one
-// that is still being produced.
+// which overwrites its offset; a later record of its partition covers it. Such a record has
+// a Context and leader epoch -1, and is logged. Do not pass one that is still being produced.
 //
 // A partition that this member no longer owns, or whose committed offset it has
 // not fetched since the assignment, is rejected with REBALANCE_IN_PROGRESS. That

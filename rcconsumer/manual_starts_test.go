@@ -2,13 +2,18 @@ package rcconsumer_test
 
 import (
 	"context"
+	"fmt"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kfake"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
+	"github.com/twmb/franz-go/pkg/kversion"
 
+	"example.com/readcommitted/internal/kgovalue"
 	"example.com/readcommitted/internal/testkit/kafkatest"
 	"example.com/readcommitted/internal/testkit/kgotest"
 	"example.com/readcommitted/internal/testkit/testnet"
@@ -108,4 +113,81 @@ func TestRealQuietPartitionOfACommittingLoopOutlastsARestart(t *testing.T) {
 			})
 		}
 	}
+}
+
+// The member starts partition 0 at 2. A second client commits 8 for it in a transaction, before the program's first commit.
+func TestRealStartOverwritesNoTransactionalCommit(t *testing.T) {
+	t.Parallel()
+	for _, protocol := range []string{"range", "KIP-848"} {
+		for transaction, want := range map[string]int64{"committed": 8, "commits later": 8, "aborts later": 2} {
+			t.Run(protocol+"/"+transaction, func(t *testing.T) {
+				t.Parallel()
+				kafkatest.EachVirtual(t, kafkatest.Config{}, func(t *testing.T, cluster *kafkatest.Cluster) {
+					topic, group := cluster.Topic(t, kafkatest.TopicConfig{Partitions: 2}), kafkatest.Name(t)
+					cluster.Produce(t, topic, 0, kafkatest.Values(rctest.Values(2)...))
+					c := consumerOf(t, cluster, rctest.BalancerOpts[protocol][0], kgo.ConsumerGroup(group), kgo.ConsumeTopics(topic), startAtEnd, rctest.ManualCommit)
+					kafkatest.Wait(t, "the start offsets", func(context.Context) (string, bool) {
+						at := c.Positions()[topic]
+						return fmt.Sprint(at), len(at) == 2 && at[0].Next == 2 && at[1].Next == 0
+					})
+					cluster.Produce(t, topic, 0, kafkatest.Values(rctest.Values(6)...))
+					rctest.Read(t, c, 6)
+					cluster.Produce(t, topic, 1, kafkatest.Values("a"))
+					record := rctest.Read(t, c, 1)[0]
+
+					txn := beginOffsetCommit(t, cluster, c, topic, 8)
+					if transaction == "committed" {
+						txn.Commit(t)
+					}
+					require.NoError(t, c.CommitRecords(t.Context(), record))
+					switch transaction {
+					case "commits later":
+						txn.Commit(t)
+					case "aborts later":
+						txn.Abort(t)
+					}
+
+					kafkatest.Wait(t, "the group's commit", func(context.Context) (string, bool) {
+						at := groupCommit(t, cluster, group, topic).At
+						return fmt.Sprint(at), at == want
+					})
+					c.Close() // it tries the start again
+					require.Equal(t, want, groupCommit(t, cluster, group, topic).At)
+				})
+			})
+		}
+	}
+}
+
+// beginOffsetCommit adds an offset of partition 0 to a new transaction, on behalf of a member.
+func beginOffsetCommit(t *testing.T, cluster *kafkatest.Cluster, c *rcconsumer.Consumer, topic string, offset int64) *kafkatest.Producer {
+	id, group := kafkatest.Name(t), kgovalue.ConsumerGroup.Of(c)
+	producer := cluster.Producer(t, kafkatest.ProducerConfig{TransactionalID: id})
+	producer.Produce(t, cluster.Topic(t, kafkatest.TopicConfig{}), 0, kafkatest.Values("output"))
+	cl := cluster.Client(t, kgo.MaxVersions(kversion.V3_9_0())) // by name, after AddOffsetsToTxn
+	add := kmsg.AddOffsetsToTxnRequest{TransactionalID: id, ProducerID: producer.ID(), ProducerEpoch: producer.Epoch(), Group: group}
+	added, err := add.RequestWith(t.Context(), cl)
+	require.NoError(t, err)
+	require.Zero(t, added.ErrorCode)
+
+	commit := kmsg.TxnOffsetCommitRequest{TransactionalID: id, ProducerID: producer.ID(), ProducerEpoch: producer.Epoch(), Group: group}
+	commit.MemberID, commit.Generation = c.GroupMetadata()
+	commit.Topics = []kmsg.TxnOffsetCommitRequestTopic{{Topic: topic, Partitions: []kmsg.TxnOffsetCommitRequestTopicPartition{{Offset: offset, LeaderEpoch: -1}}}}
+	committed, err := commit.RequestWith(t.Context(), cl)
+	require.NoError(t, err)
+	require.Zero(t, committed.Topics[0].Partitions[0].ErrorCode)
+	return producer
+}
+
+func TestStartIsSentIfTheCommitsCannotBeRead(t *testing.T) {
+	kafkatest.NeedsSynctests(t)
+	rctest.WithEnv(t, 1, 2, func(t *testing.T, env *rctest.Env) {
+		c := env.JoinedConsumer(startAtEnd, rctest.ManualCommit)
+		env.Produce(rctest.Topic, 0, "a")
+		record := rctest.Read(t, c, 1)[0]
+		fault := env.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.OffsetFetch}, Err: kerr.CoordinatorLoadInProgress, Count: -1})
+		require.NoError(t, c.CommitRecords(t.Context(), record))
+		require.NotZero(t, fault.Hits())
+		require.Zero(t, env.Committed(1))
+	})
 }

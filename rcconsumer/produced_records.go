@@ -35,9 +35,11 @@ func (c *Consumer) wasProduced(r *kgo.Record) bool {
 
 // withoutProduced leaves rs unchanged.
 func (c *Consumer) withoutProduced(rs []*kgo.Record) []*kgo.Record {
-	if !slices.ContainsFunc(rs, c.wasProduced) {
+	i := slices.IndexFunc(rs, c.wasProduced)
+	if i < 0 {
 		return rs
 	}
+	c.report.ignoredRecord(rs[i])
 	return slices.DeleteFunc(slices.Clone(rs), c.wasProduced)
 }
 

@@ -149,3 +149,31 @@ func TestEndAfterRefusesAProducedRecordWhoseCopyWasPolled(t *testing.T) {
 		require.EqualValues(t, -1, env.Committed(0))
 	}, "range", "KIP-848")
 }
+
+// A hook has set the Context, and the program clears the epoch so that its commits have none.
+func TestIgnoredRecordIsLoggedOnceAMinute(t *testing.T) {
+	for name, acknowledge := range map[string]func(*rcconsumer.Consumer, *kgo.Record){
+		"commit": func(c *rcconsumer.Consumer, r *kgo.Record) { _ = c.CommitRecords(r.Context, r) },
+		"mark":   func(c *rcconsumer.Consumer, r *kgo.Record) { c.MarkCommitRecords(r) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			var log rctest.WarningLog
+			rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
+				env.Produce(rctest.Topic, 0, "a", "b", "c")
+				c := env.JoinedConsumer(kgo.AutoCommitMarks(), kgo.WithLogger(&log))
+				records := rctest.Read(t, c, 3)
+				records[0].Context = t.Context()
+				acknowledge(c, records[0])
+				require.Empty(t, log.Lines(), "it has its epoch")
+				for _, r := range records[1:] {
+					r.Context = t.Context()
+					r.LeaderEpoch = -1
+					acknowledge(c, r)
+				}
+				lines := log.Lines()
+				require.Len(t, lines, 1)
+				require.Contains(t, lines[0], "a Context and leader epoch -1")
+			})
+		})
+	}
+}

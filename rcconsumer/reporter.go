@@ -92,6 +92,16 @@ func (r *reporter) missingMarker(a Anomaly) {
 	eachHook(r.cfg.hooks, func(h HookMissingMarker) { h.OnMissingMarker(a) })
 }
 
+// ignoredRecord is for a commit or a mark. A polled record looks like a produced one if a hook has set its Context, and
+// the program clears its epoch. Such a program would never commit, without any error.
+func (r *reporter) ignoredRecord(record *kgo.Record) {
+	if r.defaultLog.count("ignored record") == 1 { // a program can do this for each record
+		r.warnAlways("ignored commit", "a commit or mark ignores a record with a Context and leader epoch -1, because Produce sets those and "+
+			"overwrites the offset; keep a polled record's epoch, and produce a copy",
+			"topic", record.Topic, "partition", record.Partition, "offset", record.Offset)
+	}
+}
+
 // The limits for one subject in each defaultLogInterval. A loss or an unwritten marker often hits many
 // partitions at once, and the operator needs the offsets of each.
 const (

@@ -57,3 +57,26 @@ func TestCloseNamesTheOptionForAProgramThatNeverCommits(t *testing.T) {
 		})
 	}
 }
+
+// The consumer commits the added partition's start. The advice would make the operator delete a committing program's offsets.
+func TestRunWithoutMessagesAfterAnAddedPartitionGetsNoAdvice(t *testing.T) {
+	withFixture(t, func(t *testing.T, f *fixture) {
+		var log logLines
+		config := kafka.ReaderConfig{GroupID: f.group, StartOffset: kafka.LastOffset, ErrorLogger: &log}
+		r := f.reader(config)
+		_ = f.fetchError(r)
+		require.NoError(t, r.CommitMessages(t.Context(), f.fetch(r, f.Produce(t, f.topic, 0, kafkatest.Values("new")))...))
+		require.NoError(t, r.Close())
+		_, err := f.Admin().CreatePartitions(t.Context(), 1, f.topic)
+		require.NoError(t, err)
+
+		members := []*rckafkago.Reader{f.reader(config), f.reader(config)} // one gets only the added partition
+		for _, r := range members {
+			_ = f.fetchError(r)
+		}
+		for _, r := range members {
+			require.NoError(t, r.Close())
+		}
+		require.Empty(t, log.containing("CommitStartOffset(false)"))
+	})
+}
