@@ -5,6 +5,7 @@ package rcpostgres
 import (
 	"context"
 	"fmt"
+	"regexp"
 	"testing"
 
 	"github.com/jackc/pgx/v5"
@@ -76,6 +77,28 @@ func TestPgpoolExpectsTheEndOfAnOldSession(t *testing.T) {
 	}))
 	require.Contains(t, pool.Output(), fmt.Sprint("request for backend pid:", pid))
 	pool.RequireNoFailover()
+}
+
+// Pgpool-II 4.7.4 misses the call after set_config. Older releases see it, so the test above passes with either order.
+func TestPgpoolGetsTheTerminationFirst(t *testing.T) {
+	t.Parallel()
+	server := servicetest.StartPostgres(t)
+	server.Exec(Schema + paymentTables)
+	server.Set("log_statement", "all")
+	w := newWriter(t, server, service{settings: []string{withPgx}})
+	const noSession = 1 << 30 // above any PID
+	w.endFrozen(t.Context(), noSession)
+	require.Error(t, w.maintain(t.Context(), func(ctx context.Context, tx transaction) error {
+		expireSession(ctx, tx, noSession)
+		server.AwaitOutput("terminating connection due to idle-in-transaction timeout")
+		return nil
+	}))
+
+	statements := regexp.MustCompile(`LOG: +statement: (.*pg_terminate_backend.*)`).FindAllStringSubmatch(server.Output(), -1)
+	require.Len(t, statements, 2)
+	for _, s := range statements {
+		require.Equal(t, "pg_terminate_backend(", regexp.MustCompile(`\w+\(`).FindString(s[1]), s[1])
+	}
 }
 
 func TestFrozenMemberBehindPgpoolCausesNoFailover(t *testing.T) {
