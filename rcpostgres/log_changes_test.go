@@ -4,8 +4,6 @@ package rcpostgres
 
 import (
 	"fmt"
-	"os"
-	"regexp"
 	"strings"
 	"testing"
 
@@ -166,9 +164,7 @@ func TestRealOffsetIsRaisedPastALeaderChange(t *testing.T) {
 	b.requireExact()
 	m.Stop()
 
-	guide, err := os.ReadFile("../docs/postgres.md")
-	require.NoError(t, err)
-	move := regexp.MustCompile("```sql\n(.*)").FindStringSubmatch(string(guide))[1]
+	move := statementIn(t, "../docs/postgres.md", "next_offset")
 	b.db.Exec("UPDATE kafka_offsets SET next_offset = 10, leader_epoch = 0; " + strings.NewReplacer("balances", b.topic, "orders", b.topic).Replace(move))
 	b.start().AwaitPage("/stats", "Handled:10 ")
 }

@@ -15,8 +15,12 @@ import (
 
 // commitAsOther commits like another consumer, or like a sink of an earlier release. It waits until the group is empty.
 func (b *bank) commitAsOther(partition int32, at int64) {
+	b.commit(kadm.Offset{Topic: b.topic, Partition: partition, At: at, LeaderEpoch: -1, Metadata: "kgo-1234"})
+}
+
+func (b *bank) commit(offset kadm.Offset) {
 	var commits kadm.Offsets
-	commits.Add(kadm.Offset{Topic: b.topic, Partition: partition, At: at, LeaderEpoch: -1, Metadata: "kgo-1234"})
+	commits.Add(offset)
 	servicetest.Await(b.t, "the commit", func() bool { return b.kafka.Admin().CommitAllOffsets(b.t.Context(), b.topic, commits) == nil })
 }
 
@@ -59,7 +63,9 @@ func TestRealReturnStopsUntilAChoice(t *testing.T) {
 				b.commitAsOther(int32(p), end)
 			}
 			remedy := b.remedyOf(b.start(), choice)
-			require.Equal(t, remedy, b.remedyOf(b.start(), choice), "a restart")
+			restarted := b.start()
+			require.Equal(t, remedy, b.remedyOf(restarted, choice), "a restart")
+			require.Regexp(t, `/\d has the commit [45]0, with the metadata "kgo-1234"`, restarted.Output())
 			require.Equal(t, "10", b.db.Exec("SELECT count(*) FROM payments"))
 
 			b.db.Exec(remedy)
@@ -70,6 +76,8 @@ func TestRealReturnStopsUntilAChoice(t *testing.T) {
 			b.payPlain(0, 1)
 			b.start()
 			b.requireExact()
+			b.db.Await("SELECT count(*) = 3 FROM kafka_offsets WHERE next_offset >= 40")
+			require.Empty(t, b.db.Exec(remedy+" RETURNING 1"), "a second run")
 		})
 	}
 }
