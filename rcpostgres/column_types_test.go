@@ -515,7 +515,7 @@ func TestRealRejectOutlastsAMigrationOfItsTable(t *testing.T) {
 		note := int64(0)
 		r := b.runNewGroup(t, service{
 			settings: []string{driver, allPermanent}, apply: func(execFunc, []*kgo.Record) error { return errors.New("malformed") },
-			reject: func(exec execFunc) error {
+			reject: func(exec execFunc, _ *kgo.Record) error {
 				if len(notes) > 0 {
 					note = <-notes
 				}

@@ -92,7 +92,7 @@ func testCommitInApply(t *testing.T, b *bank, driver, commit string) {
 		require.Contains(t, r.log(), "remove that commit")
 	})
 	t.Run("in Reject", func(t *testing.T) {
-		r := b.runNewGroup(t, service{settings: []string{driver}, apply: atSix(failures["permanent"]), reject: func(exec execFunc) error {
+		r := b.runNewGroup(t, service{settings: []string{driver}, apply: atSix(failures["permanent"]), reject: func(exec execFunc, _ *kgo.Record) error {
 			return cmp.Or(exec(commit), exec("SELECT 1/0"))
 		}})
 		require.ErrorContains(t, r.result(), "passes offsets 6 to 6")

@@ -85,9 +85,9 @@ func (m *member) run(ctx context.Context) error {
 	defer stop()
 	context.AfterFunc(m.valid, stop)
 	// One offset stands for all earlier records, so a partition's batches must run in order, and the worker must give
-	// none up.
+	// none up. The application gets only copies of the records, so the worker needs none.
 	w, err := rcworker.New(rcworker.Config{
-		HandleBatch: m.write, OnFailure: acceptStored, Retries: math.MaxInt,
+		HandleBatch: m.write, OnFailure: acceptStored, Retries: math.MaxInt, ReadOnlyRecords: true,
 		BatchSize: m.batchSize, BatchBytes: batchBytes, Order: rcworker.ByPartition, Concurrency: m.concurrency,
 	}, slices.Concat(m.opts, m.options(ctx))...)
 	if err != nil {

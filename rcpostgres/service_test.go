@@ -128,7 +128,7 @@ func applyPayments(exec execFunc, records []*kgo.Record) error {
 type service struct {
 	settings []string
 	apply    func(execFunc, []*kgo.Record) error
-	reject   func(execFunc) error // replaces the insert into rejects
+	reject   func(execFunc, *kgo.Record) error // replaces the insert into rejects
 	timeout  time.Duration
 	level    sql.IsolationLevel
 	url      string // of a writer, in place of its server's
@@ -150,7 +150,7 @@ func configOf[Tx any](s service) Config[Tx] {
 	if !s.has(noReject) {
 		cfg.Reject = func(ctx context.Context, tx Tx, r *kgo.Record, cause error) error {
 			if s.reject != nil {
-				return s.reject(execOf(ctx, tx))
+				return s.reject(execOf(ctx, tx), r)
 			}
 			return execOf(ctx, tx)("INSERT INTO rejects VALUES ($1, $2)", r.Offset, cause.Error())
 		}

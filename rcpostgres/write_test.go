@@ -3,6 +3,7 @@
 package rcpostgres
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"database/sql"
@@ -77,6 +78,8 @@ func TestWrite(t *testing.T) {
 		for name, test := range map[string]func(*testing.T, *servicetest.Postgres, string){
 			"offsets": testStoredOffsets, "sizes": testSizesAfterFailures, "random": testRandomFailures, "settings": testSettings, "statements": testStatements,
 			"hidden lock timeout": testHiddenLockTimeout,
+			"edited records":      testEditedRecords,
+			"other outage":        testOutageOfAnotherService,
 			"locked row":          testLockedRow,
 			"privileges":          testPrivileges,
 			"blame":               testRecordOrSchema,
@@ -342,4 +345,64 @@ func testLockedRow(t *testing.T, server *servicetest.Postgres, driver string) {
 	server.Exec("INSERT INTO kafka_offsets VALUES ('orders', 'orders', 0)")
 	defer (&bank{t: t, db: server}).lock("UPDATE kafka_offsets SET next_offset = 0")()
 	require.ErrorContains(t, w.attempt(t.Context()), "lock timeout", "the short wait must begin before the lock")
+}
+
+// Apply decodes in place before it meets the bad record, and the first Reject fails after it has done the same.
+func testEditedRecords(t *testing.T, server *servicetest.Postgres, driver string) {
+	decode := func(r *kgo.Record) string {
+		fields := [][]byte{r.Key, r.Value, r.Headers[0].Value}
+		for _, field := range fields {
+			field[0]++
+		}
+		r.Headers[0].Key += "!"
+		return r.Headers[0].Key + string(bytes.Join(fields, nil))
+	}
+	rejects := 0
+	w := newWriter(t, server, service{settings: []string{driver}, apply: func(exec execFunc, records []*kgo.Record) error {
+		for _, r := range records {
+			if err := exec("INSERT INTO payments VALUES ($1, $2, 1)", r.Offset, decode(r)); err != nil || r.Offset == 5 {
+				return rcworker.Permanent(cmp.Or(err, io.EOF))
+			}
+		}
+		return nil
+	}, reject: func(exec execFunc, r *kgo.Record) error {
+		rejects++
+		err := exec("INSERT INTO rejects VALUES ($1, $2)", r.Offset, decode(r))
+		if rejects == 1 {
+			return io.EOF
+		}
+		return err
+	}}, 0, 1, 2, 3, 4, 5, 6)
+	for _, r := range w.rest {
+		r.Key = []byte("1")
+		r.Value = []byte("3")
+		r.Headers = []kgo.RecordHeader{{Key: "h", Value: []byte("5")}}
+	}
+	require.ErrorContains(t, w.attempt(t.Context()), "rejecting the record")
+	require.NoError(t, w.attempt(t.Context()))
+	require.Equal(t, "h!246 6\n5 h!246", server.Exec("SELECT account, count(*) FROM payments GROUP BY 1; TABLE rejects"))
+}
+
+func testOutageOfAnotherService(t *testing.T, server *servicetest.Postgres, driver string) {
+	const caveat = "Do not run the statement while a service .* is down, such as a schema registry"
+	refused := func(execFunc, []*kgo.Record) error { return errors.New("registry: connection refused") }
+	for name, s := range map[string]service{
+		"retried":   {settings: []string{driver}, apply: refused},
+		"permanent": {settings: []string{driver, allPermanent, noReject}, apply: refused},
+		"timeout":   {settings: []string{driver}, timeout: shortTimeout, apply: func(exec execFunc, _ []*kgo.Record) error { return exec(hang) }},
+	} {
+		var log strings.Builder
+		w := newWriter(t, server, s, 0)
+		var err error
+		w.values, err = rcconsumer.ReadOpts(rcconsumer.WithSlog(slog.New(slog.NewTextHandler(&log, nil))))
+		require.NoError(t, err)
+		servicetest.Await(t, "the statement", func() bool {
+			err = w.attempt(t.Context())
+			return strings.Contains(log.String(), "statement=")
+		})
+		require.Regexp(t, caveat+".* statement=", log.String(), name)
+		if s.has(noReject) {
+			require.Regexp(t, caveat+".* run: ", err.Error())
+		}
+	}
 }

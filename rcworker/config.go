@@ -139,6 +139,9 @@ type Config struct {
 	// for example after it has stored all of the records elsewhere, they are finished. Otherwise, and by
 	// default, Run stops. It requires Retries.
 	OnFailure func(context.Context, *HandlerError) error
+	// ReadOnlyRecords promises that neither the handler nor OnFailure overwrites the bytes of a key, a value or a
+	// header. The worker then saves the copy that it makes before each call, for a retry or a dead letter.
+	ReadOnlyRecords bool
 
 	// DrainTimeout is how long handlers may take to finish a partition at a rebalance or a stop. Their
 	// context then ends, and the records from the first unfinished one on are repeated. It must be

@@ -26,6 +26,9 @@ type snapshot struct {
 
 // needsCopies reports whether a record can be needed again after the application has overwritten its bytes.
 func (c *Config) needsCopies() bool {
+	if c.ReadOnlyRecords {
+		return false
+	}
 	// The last two repeat a cancelled call without using a retry: if a batch loses one of its partitions, and if the log
 	// of a transform's input changes. Any other failure stops Run.
 	return c.Retries > 0 || c.givesUp() || c.MixPartitions || c.Transform != nil

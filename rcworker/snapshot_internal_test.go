@@ -17,6 +17,7 @@ func TestBytesAreCopiedOnlyIfTheyCanBeNeeded(t *testing.T) {
 		"default":    {Config{}, false},
 		"no retries": {Config{Retries: -1, IsolateKeys: true}, false},
 		"retries":    {Config{Retries: 1}, true},
+		"read-only":  {Config{Retries: 1, ReadOnlyRecords: true}, false},
 	} {
 		r := &kgo.Record{Value: []byte("value")}
 		s := snapshot{copiesBytes: test.cfg.needsCopies()}
