@@ -22,11 +22,11 @@ import (
 // A marker is unconditional, and a silent producer may yet add the partition and
 // commit. End therefore fences the producer first, if the ACLs allow it. The marker has
 // the records' epoch, so Kafka refuses it if the producer has since written in a later one.
-func (in *Inspector) End(ctx context.Context, f Finding, m Marker, force bool) error {
+func (in *Inspector) End(ctx context.Context, f Finding, m Marker, o Overrides) error {
 	if f.Verdict != Hanging {
 		return fmt.Errorf("no marker written: the transaction is %s", f.Verdict)
 	}
-	if err := f.Proof.Refusal(m, force); err != nil {
+	if err := f.Proof.Refusal(m, o); err != nil {
 		return fmt.Errorf("no marker written: %w", err)
 	}
 	f, err := in.reconfirm(ctx, f)

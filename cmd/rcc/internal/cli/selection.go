@@ -41,7 +41,7 @@ func ParseTopicPartition(arg string) (TopicPartition, error) {
 	case strings.Contains(arg, ","):
 		invalid.Hint = "separate topics and partitions with spaces, as in: orders/0 orders/1 payments"
 	case strings.Contains(arg, "@"):
-		invalid.Hint = "only rcc explain and rcc txn abort take @OFFSET; to start a read at an offset, use --from"
+		invalid.Hint = "only rcc explain, rcc txn abort and rcc txn commit take @OFFSET; to start a read at an offset, use --from"
 	case !IsTopicName(topic):
 		invalid.Hint = "a topic name has 1 to 249 ASCII letters, digits, dots, dashes and underscores"
 	case !hasNumber:

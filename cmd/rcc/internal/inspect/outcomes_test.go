@@ -71,6 +71,7 @@ orders/0, offsets 4 to 4: no marker, outcome aborted
 (.+\n)+    rcc check audit __consumer_offsets -b \S+
   the default consumer stops here.+
 
+If a consumer reports a hold, restart it .+
 .+
 RCCONSUMER_OUTCOMES='`+value+`'
 $`, out)
@@ -129,12 +130,14 @@ func TestCountStatesTheKnownOutcomeBesideAnUnknownOne(t *testing.T) {
 
 // A local producer can have the ID and epoch of a restored partition's records.
 func TestCountTakesNoOtherTransactionsHistory(t *testing.T) {
+	const later = historyAt + 2*60*60*1000
 	first, second := bt.Data(0, 0).Txn(7), bt.Data(1, 1).Txn(7).Epoch(1)
 	for name, tt := range map[string]struct {
 		log  bt.Log
 		want txns.Doubt
 	}{
 		"older marker":       {bt.Log{first, second, nextCommit(2, 2).LogAppendTime(historyAt - 60_000)}, txns.TooYoung},
+		"younger records":    {bt.Log{first.LogAppendTime(later), bt.Data(1, 1).Txn(7), bt.Data(2, 2).Txn(7).Epoch(1), nextCommit(3, 2).LogAppendTime(later)}, txns.TooOld},
 		"same epoch later":   {bt.Log{first, second, nextCommit(2, 2), bt.Data(3, 3).Txn(7), nextCommit(4, 1)}, txns.Ambiguous},
 		"same epoch earlier": {bt.Log{first, nextCommit(1, 1), bt.Data(2, 2).Txn(7), bt.Data(3, 3).Txn(7).Epoch(1), nextCommit(4, 2)}, txns.Ambiguous},
 	} {
@@ -169,6 +172,25 @@ func TestCountAsksForNoEntryThatTheDefaultConsumerDoesNotNeed(t *testing.T) {
 			r := rccJSON[countReport](t, 4, "count", "orders", brokers)
 			require.False(t, r.Unmarked[0].StopsConsumer)
 			require.Equal(t, tt.outcomes, r.Outcomes)
+		})
+	}
+}
+
+func TestCountSuggestsForceOnlyIfNoLookupCanFindAProof(t *testing.T) {
+	for failure, want := range map[*kerr.Error]string{
+		kerr.TopicAuthorizationFailed: "if it committed:\n    rcc txn commit orders/0@0 --force",
+		kerr.UnknownServerError:       "next: look up its outcome:\n    rcc txn blocked orders/0",
+	} {
+		t.Run(failure.Message, func(t *testing.T) {
+			t.Parallel()
+			kafkatest.SkipIfShort(t, "count watches the transaction for 5 s")
+			c := kafkatest.Fake(t, kafkatest.Config{Fake: []kfake.Opt{kfake.SeedTopics(1, "orders", txns.StateTopic)}})
+			c.Produce(t, txns.StateTopic, 0, kafkatest.Batch{Records: commitThenAbort})
+			c.Producer(t, kafkatest.ProducerConfig{TransactionalID: "app", Timeout: kafkatest.Timeout}).Produce(t, "orders", 0, kafkatest.Values("open"))
+			c.Fake().Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.ListTransactions}, TxnID: "app", Count: -1}) // so no coordinator tracks it
+			c.Fake().Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.Fetch}, Topic: txns.StateTopic, Err: failure, Count: -1})
+			out, _ := rcc(t, 0, "count", "orders", "-b"+c.Addrs()[0])
+			require.Contains(t, out, want)
 		})
 	}
 }
