@@ -159,6 +159,22 @@ func TestRealStartOverwritesNoTransactionalCommit(t *testing.T) {
 	}
 }
 
+// A start that is left out for a pending offset is lost with its member, so the guide advises the option.
+func TestCommitStartOffsetOutlastsATransactionThatAbortsAfterTheStop(t *testing.T) {
+	kafkatest.Virtual(t, kafkatest.Config{}, func(t *testing.T, cluster *kafkatest.Cluster) {
+		topic := cluster.Topic(t, kafkatest.TopicConfig{})
+		opts := []kgo.Opt{kgo.ConsumerGroup("g"), kgo.ConsumeTopics(topic), startAtEnd, rctest.ManualCommit, rcconsumer.CommitStartOffset(true)}
+		c := consumerOf(t, cluster, opts...)
+		awaitAnyCommit(t, cluster, "g", topic, 0)
+		cluster.Produce(t, topic, 0, kafkatest.Values(rctest.Values(6)...))
+		rctest.Read(t, c, 6)
+		txn := beginOffsetCommit(t, cluster, c, topic, 6)
+		c.Close()
+		txn.Abort(t)
+		require.Equal(t, rctest.OffsetRange(0, 5), rctest.ReadOffsets(t, consumerOf(t, cluster, opts...), 6))
+	})
+}
+
 // beginOffsetCommit adds an offset of partition 0 to a new transaction, on behalf of a member.
 func beginOffsetCommit(t *testing.T, cluster *kafkatest.Cluster, c *rcconsumer.Consumer, topic string, offset int64) *kafkatest.Producer {
 	id, group := kafkatest.Name(t), kgovalue.ConsumerGroup.Of(c)

@@ -85,7 +85,7 @@ func (f Finding) MarkerCommand(m Marker, o Overrides, flags ...string) string {
 }
 
 // Discarded describes the committed records that an abort with [Overrides.DiscardCommitted] would discard, and returns
-// the shell command that saves them, before or after that marker. Both are empty if there are none.
+// the bash or zsh command that saves them, before or after that marker. Both are empty if there are none.
 func (f Finding) Discarded(flags ...string) (records, save string) {
 	parts := f.Proof.discardable()
 	if len(parts) == 0 {
@@ -103,6 +103,7 @@ func (f Finding) Discarded(flags ...string) (records, save string) {
 	file := escape.Shell(fmt.Sprintf("committed-%s-%d-%d.json", f.Topic, f.Partition, first))
 
 	records = fmt.Sprintf("the committed records in offsets %d to %d", first, last)
-	save = commandLine("rcc consume", []string{f.Name()}, append(read, connection...)) + " | " + filter + " > " + file
-	return records, save
+	consume := commandLine("rcc consume", []string{f.Name()}, append(read, connection...))
+	// A second run must not replace the only copy with what compaction has left. A failed read must fail the command.
+	return records, "(set -o noclobber -o pipefail; " + consume + " | " + filter + " > " + file + ")"
 }
