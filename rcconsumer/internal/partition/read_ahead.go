@@ -138,7 +138,7 @@ func (p *State) HandOver(broker int32, l readahead.Limits, topicSample readahead
 		return nil
 	}
 	backlog := p.backlogLocked(l, topicSample, now)
-	if backlog.Bytes == 0 || !p.takeTurnAheadLocked(l.Partitions()) {
+	if backlog.Bytes == 0 || p.awaitsTurnLocked() {
 		return nil
 	}
 	p.ahead.stream = &Stream{
