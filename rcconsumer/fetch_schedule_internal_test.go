@@ -10,6 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"example.com/readcommitted/rcconsumer/internal/fetchsched"
+	"example.com/readcommitted/rcconsumer/internal/partition"
 )
 
 func TestScheduleAllocatesNothingWithoutTheDebugLog(t *testing.T) {
@@ -26,4 +27,16 @@ func TestScheduleAllocatesNothingWithoutTheDebugLog(t *testing.T) {
 			f.reasonLog.wait(f.c.report, f.id, fetchsched.AwaitBudget())
 		}))
 	}
+}
+
+// On a real clock, handling a response takes time. The turns are assigned when the schedule's delay ends.
+func TestLinkIsUpOnceTheScheduleHasWaitedOutAThrottle(t *testing.T) {
+	cfg, err := readConfig(nil)
+	require.NoError(t, err)
+	f := newFetcher(newConsumer(cfg), 1)
+	const throttle = 50 * time.Millisecond
+	receivedAt := time.Now().Add(-5 * time.Millisecond)
+	f.handleThrottle(throttle, receivedAt)
+	require.Equal(t, partition.LinkThrottled, f.Link(receivedAt.Add(throttle-1)))
+	require.Equal(t, partition.LinkUp, f.Link(receivedAt.Add(throttle)))
 }

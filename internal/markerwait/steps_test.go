@@ -316,6 +316,23 @@ func TestLimitedWaitReadsOnAfterASeekBack(t *testing.T) {
 	require.Equal(t, 2, w.fetchOffset())
 }
 
+func TestTimeOfARefillCountsAgainAfterASeek(t *testing.T) {
+	for name, seek := range map[string]func(*markerwait.Wait){"seek": (*markerwait.Wait).Drop, "new log": func(w *markerwait.Wait) { w.Forget(0) }} {
+		w := newWaitReader(ampleRoom)
+		w.wait = *markerwait.NewLimited(1 << 20)
+		pace := func() markerwait.Pace { return w.wait.Tick(w.next, markerwait.Tick{Pace: markerwait.Reading}) }
+		w.receive(txnAt(0, 7), txnAt(1, 7), txnAt(2, 7))
+		w.wait.GiveWay()
+		w.wait.Refill()
+		w.receive(txnAt(0, 7))
+		require.Equal(t, markerwait.Stopped, pace(), "%s: it repeats a read for a reason of its own", name)
+
+		seek(&w.wait)
+		w.receive(txnAt(0, 7))
+		require.Equal(t, markerwait.Reading, pace(), name)
+	}
+}
+
 // bases returns the base offsets of the kept batches.
 func bases(res pass.Result) (offsets []int64) {
 	for _, k := range res.Kept {

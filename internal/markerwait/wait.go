@@ -70,6 +70,7 @@ func NewLimited(replicaFetchBytes int) *Wait {
 func (w *Wait) Drop() {
 	w.dropWaiting()
 	w.DropUnstable()
+	w.clock.refillsTo = 0 // or after a seek back, no wait below that offset would reach its limit
 }
 
 // dropWaiting leaves the buffers of the copies to the garbage collector.
@@ -84,6 +85,7 @@ func (w *Wait) dropWaiting() {
 // Forget drops the waiting batches and all outcomes, because the log may have changed from the decided offset on.
 func (w *Wait) Forget(decided int64) {
 	*w = Wait{limit: w.limit, clock: w.clock}
+	w.clock.refillsTo = 0 // see Drop
 	w.limit.restart(decided)
 }
 

@@ -11,6 +11,7 @@
 //
 //   - state.go has the fields and the lock, and env.go all that a partition knows of its consumer.
 //   - position.go moves the position, and has seeks.
+//   - obstacle.go says whether the partition may be fetched, and why not.
 //   - request.go, response.go, empty.go and parking.go are the fetcher's side; failures.go has its errors.
 //   - buffer.go, decode.go and take.go are the side of polls; visits.go orders partitions for them.
 //   - lookup.go, reset.go, reset_job.go and validation.go find and check the fetch offset.

@@ -138,7 +138,7 @@ func (p *State) HandOver(broker int32, l readahead.Limits, topicSample readahead
 		return nil
 	}
 	backlog := p.backlogLocked(l, topicSample, now)
-	if backlog.Bytes == 0 || p.awaitsTurnLocked() {
+	if backlog.Bytes == 0 || p.obstacleLocked(now) != noObstacle {
 		return nil
 	}
 	p.ahead.stream = &Stream{
@@ -170,8 +170,11 @@ func (s *Stream) State(now time.Time) StreamState {
 
 func (s *Stream) stateLocked(now time.Time) StreamState {
 	p := s.Target.Partition
+	obstacle := p.obstacleLocked(now)
+	lostTurn := obstacle.isForOthers() && obstacle != awaitsMemory // polls soon end that one, so the ranges are worth keeping
 	return StreamState{
-		Valid: s.validLocked() && !p.lacksTurnLocked(), Offset: p.cursor.Offset(), End: p.pos.end(), Queued: int64(p.queue.Bytes()), HasRoom: p.hasRoomLocked() && !p.awaitsTurnLocked(),
+		Valid: s.validLocked() && !lostTurn, HasRoom: p.hasRoomLocked() && !obstacle.isForOthers(),
+		Offset: p.cursor.Offset(), End: p.pos.end(), Queued: int64(p.queue.Bytes()),
 		Earned: p.earnedAheadLocked(), Paused: p.paused(), OmitRack: !s.Target.fromFollower && p.readReplica.Suspended(now),
 	}
 }

@@ -29,7 +29,7 @@ type Target struct {
 	gen          uint64 // of the cursor; a response to another is stale
 	backlog      bool   // the fetch offset is below the end offset
 	live         bool   // it is at or near the end offset
-	tails        bool   // and that offset is known
+	atEnd        bool   // and that offset is known
 	mayBeIdle    bool   // when it was sent; records that ListOffsets shows later may be newer than the response
 	looksAhead   bool
 	fromFollower bool
@@ -72,10 +72,10 @@ func (p *State) offerLocked(broker int32, now time.Time, plan *fetchsched.Plan) 
 	}
 
 	p.planned = false
-	if !p.fetchableLocked(now) || p.readsAheadLocked() {
+	switch obstacle := p.obstacleLocked(now); {
+	case obstacle.isOwn(), p.readsAheadLocked():
 		return Target{}, Skipped
-	}
-	if p.awaitsTurnLocked() {
+	case obstacle.isForOthers():
 		plan.SkipUntilTurn()
 		return Target{}, Skipped
 	}
@@ -92,7 +92,7 @@ func (p *State) offerLocked(broker int32, now time.Time, plan *fetchsched.Plan) 
 		Partition: p, gen: p.cursor.Gen(), Offset: p.cursor.Offset(), Epoch: p.leaderEpoch, TopicID: p.topicID.ID(),
 		Lag: max(0, p.pos.HighWatermark-p.cursor.Offset()), Earned: snap.Earned, looksAhead: snap.LookAhead, backlog: snap.Backlog, live: snap.Live,
 		MaxBytes: p.maxBytesLocked(), fromFollower: p.leader != broker, OmitRack: p.leader == broker && (p.readReplica.Suspended(now) || snap.LookAhead || plan.Peek()),
-		Confirms: p.cursor.Wait().ConfirmationBytes() > 0, mayBeIdle: p.mayBeIdleLocked(), TurnBytes: p.turnBytesLocked(), tails: snap.Live && !snap.EndUnknown,
+		Confirms: p.cursor.Wait().ConfirmationBytes() > 0, mayBeIdle: p.mayBeIdleLocked(), TurnBytes: p.turnBytesLocked(), atEnd: snap.Live && !snap.EndUnknown,
 	}, Selected
 }
 
@@ -122,28 +122,6 @@ func (p *State) scheduleInputLocked() fetchsched.Partition {
 // liveLocked reports whether the partition is caught up, or lacks only a few records.
 func (p *State) liveLocked() bool {
 	return !p.cursor.ExpectsData(p.pos.end() - fetchsched.LiveOffsets(p.extent.Estimate(1)))
-}
-
-// briefPause is how long a paused partition stays in requests. A program that pauses around each call of
-// its handler would otherwise leave no time to fetch. Paused records must not be evicted to fetch
-// others that are paused. So a backlog needs ample memory, and after an eviction a live partition does too.
-const briefPause = 500 * time.Millisecond
-
-// fetchableLocked reports whether the partition has a valid offset, and no pause keeps it out of requests.
-func (p *State) fetchableLocked(now time.Time) bool {
-	switch {
-	case !p.hasValidOffsetLocked():
-		return false
-	case !p.paused():
-		return true
-	default:
-		return now.Sub(p.pausedAt) < briefPause && ((p.liveLocked() && p.env.Limits.Share() == 0) || p.env.Budget.Ample())
-	}
-}
-
-func (p *State) hasValidOffsetLocked() bool {
-	// In a truncated or recreated log, a Fetch at the old offset may succeed, and skip the new records below it.
-	return p.cursor.State() == cursor.Fetching && !p.mustValidateLocked() && !p.topicID.BlocksFetch()
 }
 
 // Route moves the partition to the fetcher of its leader or read replica.
@@ -183,7 +161,7 @@ func (p *State) FetchState() FetchState {
 	defer p.unlock()
 	now := time.Now()
 	planned := (p.planned && p.plannedGen == p.cursor.Gen()) || p.readsAheadLocked()
-	due := p.fetchableLocked(now) && !p.cursor.BackoffUntil().After(now)
+	due := !p.obstacleLocked(now).isOwn() && !p.cursor.BackoffUntil().After(now)
 	return FetchState{Broker: p.routedTo, Backlog: p.cursor.ExpectsData(p.pos.end()), Missed: due && !planned}
 }
 

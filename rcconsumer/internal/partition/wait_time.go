@@ -51,7 +51,8 @@ func (p *State) Tick(elapsed time.Duration) (waits bool) {
 }
 
 func (p *State) waitPaceLocked() markerwait.Pace {
-	if p.paused() || p.awaitsTurnLocked() || p.fetcher == nil || p.failures.fetch.Active() {
+	now := time.Now()
+	if p.paused() || p.obstacleLocked(now).isForOthers() || p.fetcher == nil || p.failures.fetch.Active() {
 		return markerwait.Stopped
 	}
 	end := p.pos.LastStableOffset
@@ -59,7 +60,7 @@ func (p *State) waitPaceLocked() markerwait.Pace {
 		end = p.pos.HighWatermark
 	}
 	hasRoom := !p.readsAheadLocked() && p.hasRoomLocked() && !p.fetcher.OutOfRoom()
-	switch link := p.fetcher.Link(time.Now()); {
+	switch link := p.fetcher.Link(now); {
 	case link == LinkDown:
 		return markerwait.Stopped
 	case !p.cursor.ExpectsData(end):

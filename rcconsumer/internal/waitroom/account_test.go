@@ -28,10 +28,10 @@ func TestAccountRemembersTheLongerWaits(t *testing.T) {
 	require.False(t, a.Exceeds(15*miB, 30*miB), "its own need has priority")
 }
 
-func TestTurnEndsOnceItHasRepaidItsWait(t *testing.T) {
+func TestTurnEndsOnceItHasDecidedMoreThanItWouldLose(t *testing.T) {
 	var a Account
 	a.grow(3)
-	for range 3*repayment - 1 {
+	for range 3*turnFactor - 1 {
 		a.Scanned(Response{Bytes: miB, Waiting: 3 * miB, Decides: true})
 		require.False(t, a.EndTurn(3*miB))
 	}
