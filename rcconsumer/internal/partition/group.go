@@ -258,7 +258,7 @@ func (p *State) Close() {
 	p.giveUpLocked()
 	p.closed = true
 	if past := p.cursor.Wait().Past(); past != (markerwait.Past{}) {
-		p.env.earlierWaits.put(p.Key(), past)
+		p.env.earlierWaits.put(p.Key(), p.wait.turn.leave(past, p.passedBytesLocked() > 0))
 	}
 	p.flushTotalsLocked()
 	p.recordOriginLocked()

@@ -52,7 +52,7 @@ func (p *State) Tick(elapsed time.Duration) (waits bool) {
 
 func (p *State) waitPaceLocked() markerwait.Pace {
 	now := time.Now()
-	if p.paused() || p.obstacleLocked(now).isForOthers() || p.fetcher == nil || p.failures.fetch.Active() {
+	if p.paused() || p.obstacleLocked(now) != noObstacle || p.fetcher == nil || p.failures.fetch.Active() {
 		return markerwait.Stopped
 	}
 	end := p.pos.LastStableOffset
@@ -121,29 +121,36 @@ func (p *State) giveUpWaitLocked() bool {
 	return true
 }
 
-// earlierWaits carries a markerwait.Past from one assignment of a partition to the next. The zero value is empty. It is
+// earlierWait is what a partition's wait has left at the end of an assignment.
+type earlierWait struct {
+	past markerwait.Past
+	// headStart is the part of its time that it had when the partition last advanced; see WaitClaim.Carried.
+	headStart time.Duration
+}
+
+// earlierWaits carries an earlierWait from one assignment of a partition to the next. The zero value is empty. It is
 // safe for concurrent use.
 type earlierWaits struct {
 	mu    sync.Mutex
-	waits map[Key]markerwait.Past
+	waits map[Key]earlierWait
 }
 
 // maxEarlierWaits bounds the memory for partitions that never return.
 const maxEarlierWaits = 1 << 14
 
-func (e *earlierWaits) put(k Key, past markerwait.Past) {
+func (e *earlierWaits) put(k Key, w earlierWait) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if e.waits == nil || len(e.waits) == maxEarlierWaits {
-		e.waits = make(map[Key]markerwait.Past)
+		e.waits = make(map[Key]earlierWait)
 	}
-	e.waits[k] = past
+	e.waits[k] = w
 }
 
-func (e *earlierWaits) take(k Key) markerwait.Past {
+func (e *earlierWaits) take(k Key) earlierWait {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	past := e.waits[k]
+	w := e.waits[k]
 	delete(e.waits, k)
-	return past
+	return w
 }

@@ -7,15 +7,15 @@ type Demand uint8
 
 // The demands.
 const (
-	// None is for a partition that needs no request now, or cannot send one. It keeps its place in the queue.
+	// None is for a partition that cannot send a request now, or whose wait has ended and left records for polls.
 	None Demand = iota
 	// Turn is for a backlog. It needs room, and is not fetched until it has a turn.
 	Turn
 	// Urgent is for a partition that was at the end of its log, and has got a large transaction since. It needs room
 	// too, but must not wait behind the backlogs. If there is no room, it skims.
 	Urgent
-	// LinkOnly is for a partition that a turn would save no download: it reads beyond the LSO, or its wait exceeds the
-	// whole room. It is fetched at any time, except while Room.Starving.
+	// LinkOnly claims no room, and is fetched at any time, except while Room.Starving. Waiting for a turn would not pay:
+	// the partition reads beyond the LSO, its wait exceeds the whole room, or the application is slow or pauses it.
 	LinkOnly
 )
 
@@ -27,11 +27,11 @@ type Claim struct {
 	Step    int64 // the size of an ordinary response for it
 	// Need is the memory that its recent waits have taken, or 0 if it has had none.
 	Need int64
-	// Overlaps is set if its latest response has decided some batches while others still wait. Its transactions then
-	// overlap, so each further response frees about as much room as it takes.
+	// Overlaps is set if its latest response has decided batches. If it has a demand all the same, its transactions
+	// probably overlap, so each further response frees about as much room as it takes.
 	Overlaps bool
-	// FirstOfBroker is set for each broker's first claim of a Turn, which always gets one. Otherwise the partitions of
-	// a slow broker could have all turns, and leave the other brokers idle.
+	// FirstOfBroker is set for each broker's first claim of a Turn, which need not fit the room. Otherwise the
+	// partitions of a slow broker could have all turns, and leave the other brokers idle.
 	FirstOfBroker bool
 	// ReadsAhead is set if read-ahead fetches it. Without a turn, it would also lose the ranges that are cached or in flight.
 	ReadsAhead bool
@@ -47,7 +47,8 @@ type Room struct {
 	Typical int64
 	// Stuck is set if no wait has ended for a while. Only each broker's first wait then has a turn, so that it ends sooner.
 	Stuck bool
-	// Starving is set if the application has had no records for a while. Only one wait is then fetched at all.
+	// Starving is set if the application has had no records for a while. Only one wait is then fetched, apart from
+	// those of read-ahead.
 	Starving bool
 }
 
@@ -56,7 +57,7 @@ type Grant struct {
 	// Turn lets the partition be fetched.
 	Turn bool
 	// Bytes is the size for its next response. It exceeds Claim.Step if there is room for the shares of the
-	// partitions without a turn, so that fewer partitions need no more round trips.
+	// partitions without a turn, so that fewer partitions need no more round trips. It is 0 for LinkOnly.
 	Bytes int64
 	// Skims is set with Turn if no room is set aside for that response.
 	Skims bool

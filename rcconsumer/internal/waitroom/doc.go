@@ -8,7 +8,7 @@
 //	             turns            no turn
 //	queue    [  15 MB   9 MB   4 MB | 1 MB  1 MB  ...  1 MB ]
 //	             ^                                       ^
-//	             always has a turn                       drops its batches first
+//	             goes first                              drops its batches first
 //
 // A partition whose turn has ended goes to the end of the queue. docs/architecture.md has a worked example.
 //
