@@ -2,15 +2,21 @@ package rckafkago_test
 
 import (
 	"context"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/segmentio/kafka-go"
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"example.com/readcommitted/internal/testkit/batchtest"
+	"example.com/readcommitted/internal/testkit/kafkatest"
+	"example.com/readcommitted/internal/testkit/testnet"
 	"example.com/readcommitted/rcconsumer"
+	"example.com/readcommitted/rckafkago"
 )
 
 func TestReaderFollowsMarkersInLaterResponses(t *testing.T) {
@@ -79,4 +85,84 @@ func TestLagAndOffsetReturnAtAHold(t *testing.T) {
 			})
 		})
 	}
+}
+
+var lagsWithoutARequest = map[string]lagFunc{
+	"Lag":   lagFuncs["Lag"],
+	"Stats": func(_ *fixture, r *rckafkago.Reader) int64 { return r.Stats().Lag },
+}
+
+// The second transaction commits while the first one waits for its marker. The LSO from before that commit is recent,
+// and the reader reaches it, but it is not the end.
+func TestLagCountsATransactionThatWaitsForItsMarker(t *testing.T) {
+	txn := func(first, marker int64) (log []batchtest.Entry) {
+		for offset := first; offset < marker; offset++ {
+			log = append(log, batchtest.Data(offset, offset).Txn(7))
+		}
+		return append(log, batchtest.Commit(marker, 7))
+	}
+	for name, lag := range lagsWithoutARequest {
+		t.Run(name, func(t *testing.T) {
+			withFixture(t, func(t *testing.T, f *fixture) {
+				appendToLog := f.ForgeLog(t, f.topic, nil, txn(0, 3)...)
+				link := testnet.NewLink(f.dial)
+				link.SetShape(testnet.Shape{RoundTrip: 10 * time.Millisecond})
+				var fetches atomic.Int32
+				link.SetRule(func(req testnet.Request) (lose bool) {
+					if req.Key() == kmsg.Fetch && fetches.Add(1) == 3 {
+						appendToLog(txn(4, 24)...)
+					}
+					return false
+				})
+				r := f.reader(kafka.ReaderConfig{Dialer: &kafka.Dialer{DialFunc: link.Dial}})
+				require.Len(t, f.readUntilNoLag(r, func(f *fixture, r *rckafkago.Reader) int64 {
+					time.Sleep(20 * time.Millisecond) // the program handles the message
+					return lag(f, r)
+				}), 23)
+			})
+		})
+	}
+}
+
+// Four producers commit in rotation, so the last messages below the LSO always wait for markers beyond it.
+func TestLagLoopEndsBesideOverlappingTransactions(t *testing.T) {
+	withFixture(t, func(t *testing.T, f *fixture) {
+		producer := func() *kafkatest.Producer {
+			return f.Producer(t, kafkatest.ProducerConfig{TransactionalID: kafkatest.Name(t)})
+		}
+		producers := []*kafkatest.Producer{producer(), producer(), producer(), producer()}
+		commits := 0
+		commitOne := func() {
+			for _, p := range producers {
+				p.Produce(t, f.topic, 0, kafkatest.Values("overlapping"))
+			}
+			producers[commits%len(producers)].Commit(t)
+			commits++
+		}
+		for range 2 * len(producers) {
+			commitOne()
+		}
+		ctx, stop := context.WithCancel(t.Context())
+		var producing sync.WaitGroup
+		defer producing.Wait()
+		defer stop()
+		producing.Go(func() {
+			for ctx.Err() == nil {
+				commitOne()
+				time.Sleep(20 * time.Millisecond)
+			}
+		})
+
+		link := testnet.NewLink(f.dial)
+		link.SetShape(testnet.Shape{RoundTrip: 30 * time.Millisecond}) // each response has a new LSO
+		for name, lag := range lagsWithoutARequest {
+			began := time.Now()
+			r := f.reader(kafka.ReaderConfig{Dialer: &kafka.Dialer{DialFunc: link.Dial}})
+			offsets := f.readUntilNoLag(r, func(f *fixture, r *rckafkago.Reader) int64 {
+				require.Less(t, time.Since(began), 2*time.Second, "the loop on %s does not end", name)
+				return lag(f, r)
+			})
+			require.GreaterOrEqual(t, len(offsets), 3+5*len(producers), "the messages below the LSO at the start")
+		}
+	})
 }
