@@ -47,7 +47,7 @@ func TestRealFrequentRebalancesEndOneWait(t *testing.T) {
 	began := time.Now()
 	var records []*kgo.Record
 	for rebalanceAt := began.Add(rebalanceEvery); len(records) == 0; {
-		require.Less(t, time.Since(began), 45*time.Second, "no record in %d assignments", assignments.Load())
+		require.Less(t, time.Since(began), 5*rebalanceEvery, "no record in %d assignments; one wait needs three", assignments.Load())
 		if time.Now().After(rebalanceAt) {
 			consumer.ForceRebalance()
 			rebalanceAt = rebalanceAt.Add(rebalanceEvery)
