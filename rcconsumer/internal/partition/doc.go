@@ -18,6 +18,7 @@
 //   - leader.go, topic_id.go and end_offsets.go apply metadata and end offsets.
 //   - group.go has the assignment, commit.go chooses commits, and origin.go traces a record to its log.
 //   - markers.go waits for markers; wait_time.go tells that wait the time, and wait_turn.go shares its room.
+//   - earlier_wait.go carries a wait from one assignment to the next.
 //   - look_ahead.go reads beyond the LSO for a marker, and recent_lso.go says when such a partition has caught up.
 //   - hold.go holds the partition where a marker was never written or is lost, and search.go looks up that outcome.
 //   - read_ahead.go lends a partition to read-ahead.

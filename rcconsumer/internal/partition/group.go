@@ -6,7 +6,6 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"example.com/readcommitted/internal/markerwait"
 	"example.com/readcommitted/internal/pass"
 	"example.com/readcommitted/rcconsumer/internal/committrack"
 	"example.com/readcommitted/rcconsumer/internal/cursor"
@@ -257,19 +256,21 @@ func (p *State) Close() {
 	defer p.unlock()
 	p.giveUpLocked()
 	p.closed = true
-	if past := p.cursor.Wait().Past(); past != (markerwait.Past{}) {
-		p.env.earlierWaits.put(p.Key(), p.wait.turn.leave(past, p.passedBytesLocked() > 0))
+	if earlier := p.wait.turn.leave(p.cursor.Wait().Past(), p.passedBytesLocked() > 0); earlier != (earlierWait{}) {
+		p.env.earlierWaits.put(p.Key(), earlier)
 	}
 	p.flushTotalsLocked()
 	p.recordOriginLocked()
 }
 
 func (p *State) giveUpLocked() {
+	// A revoked partition comes here again when it is closed.
+	first := !p.group.revoked() && !p.closed
+	if first && p.cursor.Wait() != nil {
+		p.wait.turn.barren = p.barrenLocked()
+	}
 	p.stopLocked()
-
-	// A revoked partition comes here again when it is closed. A second report could abort a later transaction, which
-	// has none of its records.
-	if !p.group.revoked() && !p.closed {
+	if first { // a second report could abort a later transaction, which has none of its records
 		p.env.Owner.Revoking(p.group.tracker.Uncommitted())
 	}
 }

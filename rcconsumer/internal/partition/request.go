@@ -145,6 +145,7 @@ func (p *State) Route() {
 	if f == nil {
 		p.routedTo = NoLeader
 	}
+	p.enqueueLocked()
 }
 
 // FetchState says which fetcher to wake for a partition, and how urgently.

@@ -1,7 +1,6 @@
 package partition
 
 import (
-	"sync"
 	"time"
 
 	"example.com/readcommitted/internal/markerwait"
@@ -119,38 +118,4 @@ func (p *State) giveUpWaitLocked() bool {
 	w.GiveUp(p.cursor.Decided())
 	p.settleLocked()
 	return true
-}
-
-// earlierWait is what a partition's wait has left at the end of an assignment.
-type earlierWait struct {
-	past markerwait.Past
-	// headStart is the part of its time that it had when the partition last advanced; see WaitClaim.Carried.
-	headStart time.Duration
-}
-
-// earlierWaits carries an earlierWait from one assignment of a partition to the next. The zero value is empty. It is
-// safe for concurrent use.
-type earlierWaits struct {
-	mu    sync.Mutex
-	waits map[Key]earlierWait
-}
-
-// maxEarlierWaits bounds the memory for partitions that never return.
-const maxEarlierWaits = 1 << 14
-
-func (e *earlierWaits) put(k Key, w earlierWait) {
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	if e.waits == nil || len(e.waits) == maxEarlierWaits {
-		e.waits = make(map[Key]earlierWait)
-	}
-	e.waits[k] = w
-}
-
-func (e *earlierWaits) take(k Key) earlierWait {
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	w := e.waits[k]
-	delete(e.waits, k)
-	return w
 }

@@ -19,10 +19,11 @@ import (
 )
 
 // All records of each partition wait for the abort marker of a killed producer. No assignment lasts for a whole wait, so
-// records come only if the next assignment goes on with the same wait. Sizes and the link are a tenth of the usual.
+// records come only if the next assignment goes on with the same wait. The first response of all partitions leaves no time
+// for a second. Sizes and the link are a tenth of the usual.
 func TestRealFrequentRebalancesEndOneWait(t *testing.T) {
-	kafkatest.SkipIfSampling(t, "writes 100 MB, and waits for several rebalances")
-	const partitions, batches, rebalanceEvery = 24, 80, 5 * time.Second
+	kafkatest.SkipIfSampling(t, "writes 180 MB, and waits for several rebalances")
+	const partitions, batches, rebalanceEvery = 44, 80, 5 * time.Second
 	c := kafkatest.Real(t, kafkatest.Config{})
 	topic, killedID := c.Topic(t, kafkatest.TopicConfig{Partitions: partitions}), kafkatest.Name(t)
 	killed := c.Producer(t, kafkatest.ProducerConfig{TransactionalID: killedID, Timeout: 5 * kafkatest.Timeout})
