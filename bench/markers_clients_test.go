@@ -67,6 +67,7 @@ type timedRead struct {
 	delay                   time.Duration // of each request; only the proxy counts rcc's download
 	bandwidth               float64       // in bytes a second, or 0
 	records                 int
+	heapMiB                 int // not for rcc
 	partitions              int32
 	tails                   bool
 }
@@ -92,7 +93,7 @@ func (c timedClient) read(b *testing.B, r timedRead) measures {
 	}
 
 	args := []string{"-client", c.kind, "-broker", r.broker, "-topic", r.topic, "-id", r.clientID, "-records", strconv.Itoa(r.records), fmt.Sprint("-ages=", r.tails)}
-	args = append(args, fmt.Sprint("-partitions=", r.partitions))
+	args = append(args, fmt.Sprint("-partitions=", r.partitions), fmt.Sprint("-heap=", r.heapMiB))
 	if c.kind == "rcc" {
 		args = []string{"consume", r.topic, "-b", r.broker, "-q", "-n", strconv.Itoa(r.records), "-f", `%p\n`}
 	}

@@ -11,7 +11,7 @@ import (
 
 // The tests of other packages need these hooks, and cannot see a _test.go file of this one. A build
 // tag would break a plain "go test", and exported functions would join the API. In a user's program,
-// init only sets four variables that nothing reads.
+// init only sets a few variables that nothing reads.
 func init() {
 	testhook.FetchOffset = func(c testhook.Consumer, topic string, id int32) int64 {
 		if p := c.(*Consumer).partition(topic, id); p != nil {
@@ -26,6 +26,9 @@ func init() {
 		}
 		pool.Release(processAheadBytes)
 		return false
+	}
+	testhook.WithheldBytes = func(c testhook.Consumer) int64 {
+		return c.(*Consumer).cfg.bufferBytes - c.(*Consumer).budget.Limit()
 	}
 	testhook.InProcess = func(process *neighbour.Process) kgo.Opt {
 		pool := readahead.NewPool(processAheadBytes)

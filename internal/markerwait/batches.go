@@ -16,9 +16,10 @@ import (
 type batchRun struct {
 	scanned.Batches
 
-	// Only for a copy:
+	// Only for batches that wait:
 	memory       int             // of the clone that these batches are a part of
 	buffer       *recycle.Buffer // has their bytes, if those are reusable
+	borrowed     Borrowed        // is set if their bytes are still in their response
 	unstable     bool            // it is from a look-ahead, so its verdicts mean nothing
 	waitingSince time.Time
 }
@@ -34,14 +35,19 @@ func (sb *batchRun) split(n int) (first, rest batchRun) {
 // clone returns a copy that refers neither to the response nor to the scanner, whose memory may be reused.
 // If response is not nil, the copy has a buffer of the same pool.
 func (sb *batchRun) clone(response *recycle.Buffer) batchRun {
-	copied := batchRun{
-		Batches: scanned.Batches{Infos: slices.Clone(sb.Infos), Headers: slices.Clone(sb.Headers), Verdicts: slices.Clone(sb.Verdicts)},
-		memory:  sb.copyMemory(),
-	}
+	copied := sb.cloneHeaders()
 	if sb.Records != nil {
 		copied.Records, copied.buffer = response.Copy(sb.Records[sb.Start : sb.Start+sb.Size()])
 	}
 	return copied
+}
+
+// cloneHeaders is like clone, but leaves Records nil.
+func (sb *batchRun) cloneHeaders() batchRun {
+	return batchRun{
+		Batches: scanned.Batches{Infos: slices.Clone(sb.Infos), Headers: slices.Clone(sb.Headers), Verdicts: slices.Clone(sb.Verdicts)},
+		memory:  sb.copyMemory(),
+	}
 }
 
 // countFitting returns the number of leading batches whose copies fit the room.

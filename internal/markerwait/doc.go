@@ -56,5 +56,5 @@
 //
 // response.go applies a response, and verdicts.go decides its batches. ledger.go and bookmark.go remember how
 // transactions end, and limit.go and clock.go measure their waits. gaps.go confirms gaps, second_read.go lists the
-// doubts, and unstable.go has the copies from beyond the LSO.
+// doubts, unstable.go has the copies from beyond the LSO, and loan.go saves the copies of large transactions.
 package markerwait

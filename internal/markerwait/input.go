@@ -46,6 +46,8 @@ type Response struct {
 	Truncated []byte // the beginning of that batch, if the broker has cut it
 	// Memory is that of the response, if it is reusable. Copies then come from its pool.
 	Memory *recycle.Buffer
+	// Loan saves those copies, unless it is nil.
+	Loan Loan
 }
 
 // Decided holds consecutive batches with their final verdicts. They may refer to the response.
@@ -71,6 +73,8 @@ type Result struct {
 	Jumped        bool // the next request is a look-ahead, or does not begin where this response has ended
 	LackedRoom    bool // they could not all be copied
 	Released      int  // the size of the decided batches that earlier responses had brought
+	// Borrowed has those that are still in such a response. Their loans no longer count them.
+	Borrowed []Borrowed
 	// Misses is positive if the response has reached the end of the log without the marker. It counts such responses.
 	Misses int
 	// Undecidable is the batch at Result.Next, if the log cannot show its outcome.

@@ -8,7 +8,6 @@ import (
 
 	"example.com/readcommitted/abortset"
 	"example.com/readcommitted/batchdecode"
-	"example.com/readcommitted/internal/recycle"
 	"example.com/readcommitted/internal/scanned"
 	"example.com/readcommitted/internal/stated"
 )
@@ -137,7 +136,7 @@ func (w *Wait) apply(in *Input, r *Response, res *Result) {
 	if lookedAhead && !res.reread {
 		w.copyUnstable(&view, room)
 	}
-	if waits && (!usesBatches || w.copyTail(r.Memory, &tail, room, tail.Start-response.Start)) {
+	if waits && (!usesBatches || w.copyTail(r, &tail, room, tail.Start-response.Start)) {
 		w.readOn()
 	} else {
 		// Any copies that remain cannot be decided as they are, so the next Fetch must begin at res.Next.
@@ -284,7 +283,7 @@ func (w *Wait) readOn() {
 
 // copyTail copies the undecided tail of a response if that is of use. decidedBytes is the size of the batches before
 // it. copyTail returns false if the tail is to be fetched again at once.
-func (w *Wait) copyTail(memory *recycle.Buffer, tail *batchRun, room, decidedBytes int) (readsOn bool) {
+func (w *Wait) copyTail(r *Response, tail *batchRun, room, decidedBytes int) (readsOn bool) {
 	seenBeyond := w.ledger.seen != tail.End() || w.ledger.bookmarkOf(&w.head) != nil
 	mustReread := w.gapFollows(&w.head) && (!w.limit.finite || seenBeyond)
 	if mustReread {
@@ -295,14 +294,14 @@ func (w *Wait) copyTail(memory *recycle.Buffer, tail *batchRun, room, decidedByt
 
 	w.copying = !mustReread && tail.copyMemory() <= room
 	if w.copying {
-		w.addWaiting(new(tail.clone(memory)))
+		w.addWaiting(new(tail.keep(r)))
 		return true
 	}
 
 	if seenBeyond && !mustReread {
 		// Any batch that is not kept now is downloaded a third time.
 		if fitting, _ := tail.split(tail.countFitting(room)); len(fitting.Headers) > 0 {
-			w.addWaiting(new(fitting.clone(memory)))
+			w.addWaiting(new(fitting.keep(r)))
 		}
 	}
 

@@ -57,6 +57,9 @@ func (w *Wait) decide(fresh *batchRun, r *listedResponse, res *Result) (waits bo
 			decided.buffer.Retain()
 			res.Decided = append(res.Decided, Decided{Batches: decided.Batches, Buffer: decided.buffer, MayBeWrong: w.limit.listsUsed})
 			res.Next = decided.End()
+			if loan := decided.borrowed.Loan; loan != nil {
+				res.Borrowed = append(res.Borrowed, Borrowed{Loan: loan, Bytes: decided.Size()})
+			}
 		}
 		if sb != fresh {
 			res.Released += sb.Start - decided.Start
@@ -80,6 +83,7 @@ func (w *Wait) decide(fresh *batchRun, r *listedResponse, res *Result) (waits bo
 		default:
 			w.copyBytes -= sb.memory
 			sb.buffer.Release()
+			sb.repay()
 			w.waiting = slices.Delete(w.waiting, 0, 1)
 		}
 	}

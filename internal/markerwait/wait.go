@@ -75,6 +75,9 @@ func (w *Wait) Drop() {
 
 // dropWaiting leaves the buffers of the copies to the garbage collector.
 func (w *Wait) dropWaiting() {
+	for i := range w.waiting {
+		w.waiting[i].repay()
+	}
 	w.state = nothingWaits
 	w.waiting = nil
 	w.copyBytes = 0
@@ -84,6 +87,7 @@ func (w *Wait) dropWaiting() {
 
 // Forget drops the waiting batches and all outcomes, because the log may have changed from the decided offset on.
 func (w *Wait) Forget(decided int64) {
+	w.dropWaiting()
 	*w = Wait{limit: w.limit, clock: w.clock}
 	w.clock.refillsTo = 0 // see Drop
 	w.limit.restart(decided)

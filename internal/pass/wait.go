@@ -30,7 +30,7 @@ func Headers(offset int64, records []byte, list []kmsg.FetchResponseTopicPartiti
 
 // applyToWait follows readHeaders.
 func (s *scratch) applyToWait(o *Options, records []byte, list []kmsg.FetchResponseTopicPartitionAbortedTransaction, res *Result) {
-	response := markerwait.Response{Batches: s.listed(records, list), List: list, Err: res.Err, Memory: o.Memory}
+	response := markerwait.Response{Batches: s.listed(records, list), List: list, Err: res.Err, Memory: o.Memory, Loan: o.Loan}
 	response.Truncated = records[response.Size():]
 	res.Wait = o.Wait.Apply(o.Offset, &o.Input, &response, o.Stated)
 	if res.Wait.UsedList {

@@ -10,6 +10,7 @@ import (
 	"log"
 	"net"
 	"os"
+	"runtime"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -161,8 +162,11 @@ func main() {
 	records := flag.Int("records", 0, "how many to read")
 	flag.IntVar(&m.partitions, "partitions", 1, "of the topic")
 	flag.BoolVar(&m.tails, "ages", false, "report the ages of the records")
+	heap := flag.Int("heap", 0, "MiB of live objects, which make garbage collections rarer")
 	flag.Parse()
 
+	ballast := make([]byte, *heap<<20)
+	defer runtime.KeepAlive(ballast)
 	if err := m.read(*client, *broker, *topic, *clientID, *records); err != nil {
 		log.Fatal(err)
 	}

@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"example.com/readcommitted/internal/markerwait"
 	"example.com/readcommitted/internal/recycle"
 	"example.com/readcommitted/rcconsumer/internal/notify"
 )
@@ -29,8 +30,9 @@ type Budget struct {
 	// undecided is the bytes of batches that wait for another response. They are no part of held, because they
 	// must not keep that response from being requested. See Limit.
 	undecided  atomic.Int64
-	waits      *WaitPool   // nil unless the process shares the memory for them
-	ownHistory waitHistory // unless waits has it
+	surplus    atomic.Int64 // the rest of the responses in which such batches have waited; see loan
+	waits      *WaitPool    // nil unless the process shares the memory for them
+	ownHistory waitHistory  // unless waits has it
 
 	mu        sync.Mutex
 	released  int64 // the part of held that has waited, apart from paused partitions; as of the latest WaitRoom
@@ -318,6 +320,8 @@ type Lease struct {
 	Buffer    *recycle.Buffer // the memory of the response if it is reusable, otherwise nil
 	OnRelease func()          // called when the last reference is released; may be nil
 	OnPolled  func()          // called once, when a poll reaches the response or it is released; may be nil
+	loan      loan
+	borrowed  []markerwait.Borrowed // see CompletedFetch.Borrow
 	polled    atomic.Bool
 	refs      atomic.Int32
 }
@@ -355,6 +359,7 @@ func (l *Lease) Fill(size int64) bool {
 		return false
 	}
 	l.bytes = size
+	l.loan = loan{budget: b, size: size}
 	l.Retain()
 	b.held += size
 	b.responses += l.slots
@@ -402,6 +407,7 @@ func (l *Lease) Release() {
 	b.wakeLocked()
 	b.mu.Unlock()
 	b.waits.addReleased(-l.waited.Load())
+	l.repay()
 	l.Buffer.Release()
 	l.MarkPolled()
 	if l.OnRelease != nil {

@@ -12,6 +12,10 @@ import (
 // A throttled broker sends no response for longer than the limit, so the owner's timer tells a wait the time, and
 // releases its batches.
 
+// maxLoanTime is how long batches may wait in their response. A copy costs little beside a longer wait, and frees the
+// rest of that response.
+const maxLoanTime = 100 * time.Millisecond
+
 // startTicksLocked has the owner call Tick.
 func (p *State) startTicksLocked() {
 	p.events.Waits = p.events.Waits || !p.wait.timed
@@ -19,8 +23,8 @@ func (p *State) startTicksLocked() {
 }
 
 // Tick adds to the time of a limited wait, and releases the batches that need not wait any longer. It also reports
-// a hold, and frees the copies of look-aheads for other waits. It returns false once there is none of these.
-// Events.Waits then announces the next.
+// a hold, frees the copies of look-aheads for other waits, and ends old loans. It returns false once there is none of
+// these. Events.Waits then announces the next.
 func (p *State) Tick(elapsed time.Duration) (waits bool) {
 	p.lock()
 	defer p.unlock()
@@ -28,9 +32,10 @@ func (p *State) Tick(elapsed time.Duration) (waits bool) {
 	if w.HasUnstable() && p.env.Budget.Shortages() != p.wait.shortages {
 		w.DropUnstable()
 	}
+	w.CopyBorrowed(time.Now().Add(-maxLoanTime))
 	if !w.Limited() || !w.Pending() {
 		p.requestHoldCheckLocked()
-		p.wait.timed = p.reportHoldLocked() || w.HasUnstable()
+		p.wait.timed = p.reportHoldLocked() || w.HasUnstable() || w.Borrows()
 		return p.wait.timed
 	}
 

@@ -138,7 +138,10 @@ func (env *Env) Consumer(opts ...kgo.Opt) *rcconsumer.Consumer {
 	env.T.Helper()
 	c, err := rcconsumer.New(append(env.Options(), opts...)...)
 	require.NoError(env.T, err)
-	env.T.Cleanup(c.Close)
+	env.T.Cleanup(func() {
+		c.Close()
+		require.Zero(env.T, testhook.WithheldBytes(c), "a wait for a marker has leaked a part of BufferBytes")
+	})
 	return c
 }
 

@@ -16,6 +16,8 @@ var (
 	// HoldsRanges reports whether a consumer that shares c's read-ahead memory has a range in flight
 	// or cached. Call it only while all of them are blocked.
 	HoldsRanges func(c Consumer) bool
+	// WithheldBytes returns the part of BufferBytes that waits for markers take from responses.
+	WithheldBytes func(c Consumer) int64
 	// InProcess returns an option that replaces the process-wide state of read-ahead, with memory of its own.
 	InProcess func(*neighbour.Process) kgo.Opt
 	// SeparateWaitPool returns an option that replaces the process-wide room for waits. It must precede PrefetchBytes.

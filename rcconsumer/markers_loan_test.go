@@ -1,0 +1,114 @@
+package rcconsumer_test
+
+import (
+	"runtime"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"example.com/readcommitted/internal/testkit/batchtest"
+	"example.com/readcommitted/internal/testkit/kafkatest"
+	"example.com/readcommitted/internal/testkit/testnet"
+	"example.com/readcommitted/rcconsumer"
+	"example.com/readcommitted/rcconsumer/internal/rctest"
+)
+
+// The tests of this file cover batches that wait for a marker inside their response. They measure the process heap, so
+// they must not run in parallel.
+
+// heapNow returns the live bytes, and the bytes that have been allocated so far.
+func heapNow() (live, allocated int64) {
+	runtime.GC()
+	runtime.GC() // empties the sync.Pools
+	var m runtime.MemStats
+	runtime.ReadMemStats(&m)
+	return int64(m.HeapAlloc), int64(m.TotalAlloc)
+}
+
+// Nearly all batches wait. A copy of each would allocate the log once more than a consumer without the wait does.
+func TestLargeTransactionsAreNotCopiedOnTheHeap(t *testing.T) {
+	const partitions = 4
+	log := staggered(1, 100_000, 30, 60)
+	allocations := func(opts ...kgo.Opt) (perByte float64) {
+		rctest.WithSerialEnv(t, 1, partitions, func(t *testing.T, env *rctest.Env) {
+			r := newReplicaRead(t, env, testnet.Shape{})
+			r.add(partitions, log, 0)
+			_, before := heapNow()
+			r.finish(r.consumer(opts...))
+			_, after := heapNow()
+			perByte = float64(after-before) / float64(r.logBytes)
+		})
+		return perByte
+	}
+	require.Less(t, allocations(), allocations(rcconsumer.TrustAbortedList())+0.4)
+}
+
+// Partition 0 has transactions of 6 MB, and a 32nd of each response. If all its waiting batches kept their responses,
+// those would take 200 MB.
+func TestHeapBoundBesideADistantMarker(t *testing.T) {
+	kafkatest.SkipIfShort(t, "moves a lot of data")
+	const limit, busy, responseBytes = 16 * rctest.MiB, 31, 32 * 100_000
+	waiting, plain := staggered(1, 33_000, 180, 180), new(batchtest.Replica)
+	for range 200 {
+		plain.Write(batchtest.NoTxn, 1, 33_000)
+	}
+	plain.Replicate(func() int { return 0 })
+
+	programs := map[string]func(env *rctest.Env, c *rcconsumer.Consumer, polls int32){
+		"a fast handler": func(*rctest.Env, *rcconsumer.Consumer, int32) {},
+		"a slow handler": func(env *rctest.Env, _ *rcconsumer.Consumer, _ int32) { env.Sleep(8 * time.Millisecond) },
+		"pauses in turn": func(env *rctest.Env, c *rcconsumer.Consumer, polls int32) {
+			c.ResumeFetchPartitions(c.PauseFetchPartitions(nil))
+			c.PauseFetchPartitions(map[string][]int32{rctest.Topic: {polls % (busy + 1)}})
+			env.Sleep(5 * time.Millisecond)
+		},
+	}
+	for name, afterPoll := range programs {
+		t.Run(name, func(t *testing.T) {
+			rctest.WithSerialEnv(t, 1, busy+1, func(t *testing.T, env *rctest.Env) {
+				r := newReplicaRead(t, env, testnet.Shape{})
+				r.add(1, waiting, 0)
+				r.add(busy, plain, 0)
+				base, _ := heapNow()
+				c := r.consumer(rcconsumer.BufferBytes(limit), kgo.FetchMaxPartitionBytes(100_000), kgo.FetchMaxBytes(responseBytes))
+				var worst int64
+				for polls := int32(0); !r.done(); polls++ {
+					require.Less(t, env.Elapsed(), time.Minute)
+					r.poll(c, 100*time.Millisecond, 50)
+					afterPoll(env, c, polls)
+					if polls%4 == 0 {
+						env.Sleep(time.Microsecond) // the fetcher finishes its response
+						live, _ := heapNow()
+						worst = max(worst, live-base)
+					}
+				}
+				t.Logf("at most %.1f MiB live", float64(worst)/rctest.MiB)
+				require.Less(t, worst, int64(limit*12/10+responseBytes), "kfake keeps a write buffer")
+			})
+		})
+	}
+}
+
+// The marker cannot be read. The waiting batch is a 16th of its response, whose other records have been returned.
+func TestLastingWaitLeavesNoResponseOnTheHeap(t *testing.T) {
+	const partitions, size = 16, 500_000
+	for name, mode := range map[string]kgo.Opt{"limited": kgo.WithHooks(), "required": requireMarkers} {
+		t.Run(name, func(t *testing.T) {
+			rctest.WithSerialEnv(t, 1, partitions, func(t *testing.T, env *rctest.Env) {
+				meter := stubAll(env, partitions, func(p int32) batchtest.Log {
+					if p == 0 {
+						return batchtest.Log{recordOf(0, 7).Size(size), recordOf(1, 7).Size(2 * size), batchtest.Commit(2, 7)}
+					}
+					return rctest.BatchesOf(1, 1, size, batchtest.None)
+				})
+				env.Update(func() { env.FetchDelay = 50 * time.Millisecond })
+				c := env.Consumer(meter.opts(mode)...)
+				new(rctest.OrderCheck).ReadTo(t, c, partitions-1)
+				meter.link.Disconnect()
+				require.Less(t, meter.live(), int64(4*size))
+			})
+		})
+	}
+}
