@@ -15,25 +15,22 @@ import (
 	"example.com/readcommitted/rcconsumer"
 )
 
-// This example reads a topic up to its last stable offset and stops.
+// This example reads a topic to its end, and stops.
 func Example() {
 	ctx := context.Background()
 	brokers, stop := sampleCluster(ctx)
 	defer stop()
 
-	consumer, err := rcconsumer.New(kgo.SeedBrokers(brokers...), kgo.ConsumeTopics("orders"), rcconsumer.ReturnOnProgress())
+	consumer, err := rcconsumer.New(kgo.SeedBrokers(brokers...), kgo.ConsumeTopics("orders"))
 	if err != nil {
 		log.Fatal(err)
 	}
 	defer consumer.Close()
-	for caughtUp := false; !caughtUp; {
-		fetches := consumer.PollFetches(ctx)
-		if err := fetches.Err(); err != nil {
+	for r, err := range consumer.RecordsToEnd(ctx) {
+		if err != nil {
 			log.Fatal(err)
 		}
-		fetches.EachRecord(func(r *kgo.Record) { fmt.Printf("%d %s\n", r.Offset, r.Value) })
-		p, known := consumer.Position("orders", 0)
-		caughtUp = known && p.CaughtUp()
+		fmt.Printf("%d %s\n", r.Offset, r.Value)
 	}
 	p, _ := consumer.Position("orders", 0)
 	fmt.Printf("next %d of %d, %d held back\n", p.Next, p.LastStableOffset, p.HeldBack())

@@ -90,11 +90,21 @@ func (c *Consumer) ProducerID(ctx context.Context) (id int64, epoch int16, err e
 
 // BeginTransaction calls [kgo.Client.BeginTransaction]. Consumed offsets are not
 // added to the transaction; see [GroupTransactSession].
-func (c *Consumer) BeginTransaction() error { return c.producerKgo.BeginTransaction() }
+func (c *Consumer) BeginTransaction() error {
+	err := c.producerKgo.BeginTransaction()
+	if err == nil {
+		c.inTransaction.Store(true)
+	}
+	return err
+}
 
 // EndTransaction calls [kgo.Client.EndTransaction]. It commits no offsets.
 func (c *Consumer) EndTransaction(ctx context.Context, commit kgo.TransactionEndTry) error {
-	return c.producerKgo.EndTransaction(ctx, commit)
+	err := c.producerKgo.EndTransaction(ctx, commit)
+	if err == nil {
+		c.inTransaction.Store(false)
+	}
+	return err
 }
 
 // EndAndBeginTransaction calls [kgo.Client.EndAndBeginTransaction]. It commits
@@ -102,7 +112,11 @@ func (c *Consumer) EndTransaction(ctx context.Context, commit kgo.TransactionEnd
 func (c *Consumer) EndAndBeginTransaction(
 	ctx context.Context, how kgo.EndBeginTxnHow, commit kgo.TransactionEndTry, onEnd func(context.Context, error) error,
 ) error {
-	return c.producerKgo.EndAndBeginTransaction(ctx, how, commit, onEnd)
+	err := c.producerKgo.EndAndBeginTransaction(ctx, how, commit, onEnd)
+	if err == nil {
+		c.inTransaction.Store(true)
+	}
+	return err
 }
 
 // RequestSharded calls [kgo.Client.RequestSharded] on the underlying client.

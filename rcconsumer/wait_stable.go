@@ -1,7 +1,6 @@
 package rcconsumer
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -174,9 +173,7 @@ const maxPartitionsInError = 20
 // unreachedError wraps cause with the partitions that are still below their
 // targets.
 func (w *stableWait) unreachedError(cause error) error {
-	keys := slices.SortedFunc(maps.Keys(w.pending), func(a, b partition.Key) int {
-		return cmp.Or(strings.Compare(a.Topic, b.Topic), cmp.Compare(a.Partition, b.Partition))
-	})
+	keys := slices.SortedFunc(maps.Keys(w.pending), partition.Key.Compare)
 	named := make([]string, 0, min(len(keys), maxPartitionsInError)+1)
 	for _, k := range keys[:min(len(keys), maxPartitionsInError)] {
 		t := w.pending[k]
@@ -261,7 +258,7 @@ func (w *stableWait) record(k partition.Key, l partition.ListedOffset) {
 	w.results[k] = l
 	if !errors.Is(l.Err, kerr.UnknownTopicOrPartition) {
 		delete(w.unknownSince, k)
-		w.permanent[k] = l.Err != nil && !w.isRetriable(l.Err)
+		w.permanent[k] = l.Err != nil && !w.c.isRetriable(l.Err)
 		return
 	}
 	now := time.Now()
@@ -273,8 +270,8 @@ func (w *stableWait) record(k partition.Key, l partition.ListedOffset) {
 
 // isRetriable keeps a wrong TLS or SASL setting from causing an endless wait. A response from any
 // broker proves the settings right.
-func (w *stableWait) isRetriable(err error) bool {
-	if w.c.monitor.FirstResponse().IsZero() {
+func (c *Consumer) isRetriable(err error) bool {
+	if c.monitor.FirstResponse().IsZero() {
 		return broker.IsRetriableAtStart(err) || errors.Is(err, context.Canceled)
 	}
 	return partition.IsRetriable(err)

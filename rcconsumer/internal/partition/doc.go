@@ -22,5 +22,5 @@
 //   - look_ahead.go reads beyond the LSO for a marker, and recent_lso.go says when such a partition has caught up.
 //   - hold.go holds the partition where a marker was never written or is lost, and search.go looks up that outcome.
 //   - read_ahead.go lends a partition to read-ahead.
-//   - report.go, anomalies.go, loss.go, deletion.go, stats.go and hooks.go report.
+//   - report.go, end_progress.go, anomalies.go, loss.go, deletion.go, stats.go and hooks.go report.
 package partition

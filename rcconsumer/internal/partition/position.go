@@ -72,10 +72,14 @@ func (p *State) positionLocked() Position {
 	}
 
 	// In these states, a position at or beyond the end offset does not show that all records were read.
-	resetting := p.cursor.State() == cursor.AwaitReset || p.queue.LastReset() >= 0
 	beyondEnd := pos.HighWatermark >= 0 && pos.Next > pos.HighWatermark
-	pos.ResetPending = resetting || beyondEnd || p.topicID.Suspect() || p.failures.stopped.Active()
+	pos.ResetPending = p.resettingLocked() || beyondEnd || p.topicID.Suspect() || p.failures.stopped.Active()
 	return pos
+}
+
+// resettingLocked reports whether an offset reset has yet to move the position.
+func (p *State) resettingLocked() bool {
+	return p.cursor.State() == cursor.AwaitReset || p.queue.LastReset() >= 0
 }
 
 func (p *State) positionOffsetLocked() kgo.EpochOffset {

@@ -1,0 +1,109 @@
+package systemtest
+
+import (
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"net"
+	"strconv"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"example.com/readcommitted/internal/testkit/kafkatest"
+	"example.com/readcommitted/internal/testkit/testnet"
+	"example.com/readcommitted/rcconsumer"
+	"example.com/readcommitted/rcconsumer/internal/rctest"
+)
+
+// The load takes seconds. Meanwhile a producer rewrites random keys at a fifth of the consumer's rate, the cleaner
+// removes their earlier records, and the leader changes.
+func TestRealLoadBesideTheCleanerLacksNoKey(t *testing.T) {
+	const keys, valueBytes, bytesPerSecond = 2000, 10_000, 2_000_000
+	c := kafkatest.Real(t, kafkatest.Config{Nodes: 2, Private: true, Settings: map[string]string{"log.cleaner.backoff.ms": "100"}})
+	config := kafkatest.BusyCleanerTopic()
+	config.Replication = 2
+	topic := c.Topic(t, config)
+	producer := c.Client(t, kgo.DefaultProduceTopic(topic), kgo.ProducerBatchCompression(kgo.NoCompression()), kgo.ProducerBatchMaxBytes(50_000))
+	write := func(key int) {
+		producer.Produce(t.Context(), &kgo.Record{Key: []byte(strconv.Itoa(key)), Value: make([]byte, valueBytes)}, nil)
+	}
+	for key := range keys {
+		write(key)
+	}
+	require.NoError(t, producer.Flush(t.Context()))
+
+	ctx, stop := context.WithTimeout(t.Context(), 3*kafkatest.Timeout)
+	var producing sync.WaitGroup
+	defer producing.Wait()
+	defer stop()
+	producing.Go(func() {
+		random := rand.New(rand.NewPCG(1, 1))
+		for tick := time.Tick(5 * time.Second * valueBytes / bytesPerSecond); ctx.Err() == nil; <-tick {
+			write(random.IntN(keys))
+		}
+	})
+
+	link := testnet.NewLink(new(net.Dialer).DialContext)
+	link.SetShape(testnet.Shape{Bandwidth: bytesPerSecond})
+	consumer := rctest.NewConsumer(t, c, link.Option(), kgo.ConsumeTopics(topic), rcconsumer.PrefetchBytes(1<<20))
+	cache, began := make(map[string]bool), time.Now()
+	onlyLater := 0 // the keys whose first record the cleaner had removed
+	changeLeader := sync.OnceFunc(func() { electOtherReplica(t, c, topic) })
+	for r, err := range consumer.RecordsToEnd(ctx) {
+		require.NoError(t, err)
+		if r.Offset >= keys && !cache[string(r.Key)] {
+			onlyLater++
+		}
+		cache[string(r.Key)] = true
+		if len(cache) == keys/4 {
+			changeLeader()
+		}
+	}
+	t.Logf("%v; %d keys only from later records", time.Since(began), onlyLater)
+	assert.Equal(t, keys, len(cache)) //nolint:testifylint // Len would print all keys
+	assert.Positive(t, onlyLater, "the cleaner has not interfered")
+}
+
+func electOtherReplica(t *testing.T, c *kafkatest.Cluster, topic string) {
+	old := c.Partition(t, topic, 0).Replicas
+	c.Reassign(t, topic, 0, []int32{old[1], old[0]})
+	kafkatest.Wait(t, "another leader", func(ctx context.Context) (string, bool) {
+		_, err := c.Admin().ElectLeaders(ctx, kadm.ElectPreferredReplica, kadm.TopicsSet{topic: {0: {}}})
+		leader := c.Partition(t, topic, 0).Leader
+		return fmt.Sprint(err, leader), leader == old[1]
+	})
+}
+
+// The second transaction has committed before the call, but lies beyond the LSO.
+func TestRealRecordsToEndWaitsForAnOpenTransaction(t *testing.T) {
+	c := kafkatest.Real(t, kafkatest.Config{})
+	topic, openID := c.Topic(t, kafkatest.TopicConfig{}), kafkatest.Name(t)
+	open := c.Producer(t, kafkatest.ProducerConfig{TransactionalID: openID})
+	open.Produce(t, topic, 0, kafkatest.Values("aborted"))
+	later := c.Producer(t, kafkatest.ProducerConfig{TransactionalID: kafkatest.Name(t)})
+	later.Produce(t, topic, 0, kafkatest.Values("committed"))
+	later.Commit(t)
+
+	consumer := rctest.NewConsumer(t, c, kgo.ConsumeTopics(topic))
+	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
+	defer cancel()
+	var last error
+	for _, last = range consumer.RecordsToEnd(ctx) {
+		t.Log(last)
+	}
+	require.ErrorIs(t, last, context.DeadlineExceeded)
+
+	open.Abort(t)
+	var values []string
+	for r, err := range consumer.RecordsToEnd(t.Context()) {
+		require.NoError(t, err)
+		values = append(values, string(r.Value))
+	}
+	require.Equal(t, []string{"committed"}, values)
+}
