@@ -2,6 +2,7 @@ package main
 
 import (
 	"bytes"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -102,6 +103,27 @@ func TestHelpStartsWithPurposeExamplesAndCommands(t *testing.T) {
 			require.Contains(t, screen, cmd.Example)
 			for _, sub := range cmd.Commands() {
 				require.Contains(t, screen, "\n  "+sub.Name()+" ")
+			}
+		})
+	}
+}
+
+func TestHelpHasFlagsAfterExamplesAndTheRestUnderHeadings(t *testing.T) {
+	const maxSectionLines = 36
+	heading := regexp.MustCompile(`(?m)^(\S.*):\n`)
+	for _, cmd := range allCommands(newTestCommandLine()) {
+		t.Run(cmd.CommandPath(), func(t *testing.T) {
+			help := string(requireExit(t, cli.ExitOK, append(commandWords(cmd), "--help")...))
+			_, help, _ = strings.Cut(help, "\nExamples:\n")
+			help, _, _ = strings.Cut(help, "\nUse \"rcc ")
+
+			headings := slices.DeleteFunc(captures(heading, help), func(h string) bool { return h == "Available Commands" })
+			require.Equal(t, "Flags", headings[0])
+			sections := heading.Split(help, -1)
+			require.Equal(t, cmd.Example, strings.TrimRight(sections[0], "\n"))
+			for _, section := range sections {
+				require.NotRegexp(t, `(?m)^\S`, section, "only a heading is not indented")
+				require.LessOrEqual(t, strings.Count(section, "\n"), maxSectionLines, section)
 			}
 		})
 	}

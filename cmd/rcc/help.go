@@ -154,7 +154,7 @@ overrides an earlier one. Any other flag must have the same value each time.
 
 func helpTopicList() string {
 	var b strings.Builder
-	b.WriteString("Help Topics:")
+	b.WriteString("# Help Topics")
 	for _, topic := range helpTopics {
 		fmt.Fprintf(&b, "\n  rcc help %-15s  %s", topic.name, topic.summary)
 	}

@@ -22,6 +22,7 @@ import (
 const auditHelp = `Check the read_committed responses for the data that topics already hold.
 The audit needs only READ on the topics. It creates nothing and joins no group.
 
+# What is audited
 The window is the range of offsets to audit: the whole log, or --from to --until.
 The audit reads each partition's window from the leader at read_uncommitted, where the
 markers give the outcome of every transaction. It then fetches the same offsets at
@@ -29,25 +30,48 @@ read_committed, from several start offsets, and compares the lists of aborted
 transactions, the last stable offset (LSO) and the batches with those outcomes.
 Reports hold no keys, values or headers.
 
-With its probes, the audit downloads about two to six times a large window from
-each replica that it reads. It can be more for a small window, or on a broker
-that ignores byte limits.
-
-It also probes each run of aborts for omitted transactions, a common fault of
+The audit also probes each run of aborts for omitted transactions, a common fault of
 Apache Kafka.
 
-With --replicas, it audits every in-sync replica, and compares their logs. That
-finds faulty followers before they lead. docs/kafka-faults.md has the repairs.
+The window ends at the high watermark as of the start, unless --until sets an
+earlier end. To find a transaction's marker, the audit may read further.
+
+` + cli.WindowTimeHelp + `
 
 --all-topics audits every topic that you may read, apart from internal ones. The
 summary counts the visible topics without READ, which do not change the exit
 code. ACLs may hide others. It takes no TOPIC, -p or OFFSET.
 
+# Replicas
+With --replicas, the audit reads every in-sync replica, and compares their logs. That
+finds faulty followers before they lead. docs/kafka-faults.md has the repairs.
+
+--replicas needs Fetch v11. From the highest log start offset on, replicas must
+agree on markers, the LSO and committed records. One may lack expired tombstones
+and overwritten records, which the audit may read to the end of the log to
+confirm. That is inconclusive on an uncompacted topic. If cleanup.policy is
+unreadable, the audit assumes compaction, and says so.
+
+# Cost
+With its probes, the audit downloads about two to six times a large window from
+each replica that it reads. It can be more for a small window, or on a broker
+that ignores byte limits.
+
+The audit buffers 1 MiB for each of the --parallel partitions, or up to 16 MiB
+if network latency limits throughput. To stay at 1 MiB, pass -X
+max.partition.fetch.bytes=1048576. With --replicas, that applies to each replica.
+
+# Output
 The text shows examples of the findings, and a row for each faulty replica with
 the next command. -J and --report have all findings. A wrong response that the
 replica does not repeat is a transient finding: it exits with 3, but needs no repair.
 
-The rules, which "rcc check about" explains:
+In JSON, all_topics.without_read names the topics without READ. A partition has
+its leader as of the audit's end, its healthy passed_replicas, and unprobed_from
+if the probes have run out. Its transient_findings have one example for each
+broker and rule. They are not in findings, and their replica has still passed.
+
+# Rules, which "rcc check about" explains
   U3               an aborted batch is delivered
   U13              a committed batch is absent or dropped
   U5, U6           an aborted transaction is listed twice or at read_uncommitted
@@ -62,6 +86,7 @@ The order of the aborted transactions, and extra ones that do not affect
 consumers, are ignored. The audit of a replica stops after 10 findings or at a
 corrupt batch.
 
+# Inconclusive results
 A finding counts only if the leader epoch (before Kafka 2.4, the leader) and the
 batch are unchanged; otherwise the range is read again. A range is inconclusive:
   - after 9 attempts without progress, or a minute of retriable errors or empty
@@ -81,13 +106,7 @@ audit can read cleanup.policy. A failing, deleted or leaderless topic is
 inconclusive too, and the others are still audited. So is a denied Fetch under
 --all-topics, if the broker reports no permissions, as before Kafka 2.3.
 
---replicas needs Fetch v11. From the highest log start offset on, replicas must
-agree on markers, the LSO and committed records. One may lack expired tombstones
-and overwritten records, which the audit may read to the end of the log to
-confirm. That is inconclusive on an uncompacted topic. If cleanup.policy is
-unreadable, the audit assumes compaction, and says so.
-
-Limits:
+# Limits
   - The probes assume that a follower fetches at most 10 MiB of a partition at
     once.
   - Behind a proxy that rebuilds batches, the audit compares single records.
@@ -97,21 +116,7 @@ Limits:
   - If records have older timestamps than their markers, --until @TIME adds a
     search from the first marker of that time.
 
-In JSON, all_topics.without_read names the topics without READ. A partition has
-its leader as of the audit's end, its healthy passed_replicas, and unprobed_from
-if the probes have run out. Its transient_findings have one example for each
-broker and rule. They are not in findings, and their replica has still passed.
-
-The audit buffers 1 MiB for each of the --parallel partitions, or up to 16 MiB
-if network latency limits throughput. To stay at 1 MiB, pass -X
-max.partition.fetch.bytes=1048576. With --replicas, that applies to each replica.
-
-The window ends at the high watermark as of the start, unless --until sets an
-earlier end. To find a transaction's marker, the audit may read further.
-
-` + cli.WindowTimeHelp + `
-
-Exit codes, in order of precedence:
+# Exit codes, in order of precedence
   130  interrupted; the report is partial
   2    usage error
   3    a broker sent a wrong response

@@ -31,7 +31,7 @@ The run deletes its topics and groups when it ends, even if it is interrupted.
 "rcc check audit" checks existing topics instead, and needs only READ on them.
 "rcc check client" checks a consumer program, and needs no cluster.
 
-Exit codes of run, in order of precedence:
+# Exit codes of run, in order of precedence
   130  interrupted; the report is partial
   2    usage error
   3    the cluster failed a scenario, or a known-failing scenario passed

@@ -22,6 +22,7 @@ import (
 
 const clientHelp = `Check whether a consumer program, in any language, honours read_committed.
 
+# The program
 rcc replays responses that were recorded from Apache Kafka, on loopback, and needs
 no cluster. It starts the program once per case, without a shell, and stops it
 with SIGINT. The program must print a line for each record, with its value in any
@@ -35,6 +36,7 @@ environment:
   {reset}      RCC_RESET      earliest or latest, for auto.offset.reset
   {offset}     RCC_OFFSET     the start offset, for a program without a group
 
+# Cases
 Arguments before "--" select cases by name or ID; "rcc check list K" lists them.
 The case "plain" always runs first. It has no transactions, and a program that
 does not pass it gets no verdict.
@@ -49,6 +51,7 @@ omits an aborted transaction. Any failure there is a warning, which --strict
 counts only if you name the case. It is skipped if no response omits the
 transaction at the program's fetch offsets and sizes.
 
+# Cases without a verdict
 A case is inconclusive if the program:
   - logs the IDs of records that it may not have delivered;
   - prints no line of its own for a marker (the cases markers and abort), which
@@ -64,27 +67,30 @@ exits when idle. A program that prints the bytes of Fetch responses among its
 values gets no verdict. One that buffers its output and fetches at
 read_uncommitted cannot pass the cases with an open transaction.
 
+# How the program is stopped
 When a case ends, the program's process group gets SIGINT, and SIGKILL 5 s
 later; on Ctrl-C, SIGKILL at once. On Linux, rcc also kills descendants that
 left the group, unless they cleared their environment. On Windows, it kills only
 the program. If rcc itself gets SIGKILL, the program's children keep running,
 and except on Linux so does the program.
 
+# The fake broker
 A response has at most 1 MiB, and an empty one returns within 100 ms, whatever
 the client requests.
 
+With --serve, open transactions end when the program reaches the last stable
+offset. The case commit-ahead first waits up to 6 s for a commit.
+
+# Reports
 In the JSON report, "cluster" is empty, and "program" has command, kafka_version
 (of the recording), read_uncommitted and hint. For cases with findings it also
 has the last lines of stderr, and of stdout if they may explain the finding.
 "leaked" maps each case with a LEAK to the line that has the aborted record.
 
-With --serve, open transactions end when the program reaches the last stable
-offset. The case commit-ahead first waits up to 6 s for a commit.
-
 A --known-failing file has one "NAME # reason" per line. Listed cases are expected
 to fail, and a pass fails the run. Mark flaky ones "NAME?".
 
-Exit codes, in order of precedence:
+# Exit codes, in order of precedence
   130  interrupted; the report is partial
   2    usage error
   3    the program failed a case, or a known-failing case passed

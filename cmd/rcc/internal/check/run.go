@@ -22,6 +22,7 @@ import (
 
 const runHelp = `Run conformance scenarios against a cluster.
 
+# Scenarios
 Arguments are scenario IDs (A-02) or families (A). Without arguments, --profile
 selects the scenarios:
   smoke        the scenarios that catch the most bugs; takes seconds
@@ -38,6 +39,7 @@ selects the scenarios:
 Without --yes, rcc prints the plan and prompts for confirmation on the terminal.
 --local starts temporary brokers, and implies --yes and --allow-admin.
 
+# Outcomes
 A safety violation fails a scenario at once. A scenario that times out is
 retried once with doubled timeouts, and gets a warning, "flaky", if it then
 passes. It is inconclusive if the cluster advertises an API and then rejects it,
@@ -51,6 +53,7 @@ but FAIL if safety or progress suffers too. "only U1" on a line means that this
 invariant alone gave the outcome. Most scenarios have two minutes, with their
 retry. A missing ACL exempts no required scenario.
 
+# The cluster
 Test topics override the cluster's retention, compaction and compression
 defaults. --topic-config takes precedence, and rejected settings are omitted. If
 a request to create a resource is still in flight 2 s after an interrupt, rcc
@@ -63,11 +66,12 @@ share.coordinator.state.topic.min.isr=1, which --local sets. --local also
 enables tiered storage, which S-08 and N-08 need, and N-03's second log directory.
 G-07 needs two replicas and --allow-admin.
 
-The report goes to stdout, as JSON with -J. --report also saves it to a file.
-
 The --hook command runs in a shell, once per broker action, with a timeout of two
 minutes. After each scenario, even an interrupted one, rcc calls the hook to start
 stopped brokers and to resume paused ones.
+
+# Reports
+The report goes to stdout, as JSON with -J. --report also saves it to a file.
 
 A --known-failing file has one "ID # reason" per line. Listed scenarios are
 expected to fail, and a pass fails the run. Mark flaky ones "ID?".

@@ -19,7 +19,7 @@ scenario-specific assertions are shown as NOT JUDGED and need a new run.
 
 ShareFetch responses are not verified again.
 
-Exit codes:
+# Exit codes
   3  a failure stands
   4  no failure stands, but some findings could not be replayed
   0  there are no findings, or each is gone or stands only as a warning`
@@ -117,7 +117,7 @@ A scenario may be skipped if it needs transaction version 2 or tiered storage an
 the cluster lacks it. The statement records these skips and the run's non-default
 settings.
 
-Exit codes:
+# Exit codes
   0  conformant
   3  not conformant: a scenario failed
   4  incomplete: nothing failed, but another condition above is not met`

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"unicode/utf8"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
@@ -22,10 +21,12 @@ const (
 const (
 	CreatesOffsetsTopicHelp = `
 
+# Side effect
 On a cluster that has never had a consumer group, -g makes Kafka create
 __consumer_offsets.`
 	CreatesTransactionTopicHelp = `
 
+# Side effect
 On a cluster that has never had a transaction, looking up an ID makes Kafka
 create __transaction_state.`
 )
@@ -33,11 +34,12 @@ create __transaction_state.`
 // WriteHelp is a cobra help function whose output fits 80 columns. It wraps prose and
 // flags; indented lines and examples must fit as they are.
 //
-// The first paragraph of cmd.Long must state the purpose. The other paragraphs follow the
-// examples and subcommands, so that those are on the first screen.
+// The first paragraph of cmd.Long must state the purpose. The other paragraphs come last, so
+// that they do not push the examples and the flags down. Among those paragraphs, a line
+// "# Title" begins a section. The title of any text before the first such line is "Details".
 func WriteHelp(cmd *cobra.Command, _ []string) {
-	purpose, details, _ := strings.Cut(reflow(strings.TrimSpace(cmp.Or(cmd.Long, cmd.Short))), "\n\n")
-	sections := []string{purpose}
+	purpose, details, _ := strings.Cut(strings.TrimSpace(cmp.Or(cmd.Long, cmd.Short)), "\n\n")
+	sections := []string{reflow(purpose, "")}
 	add := func(title, body string) {
 		if body != "" {
 			sections = append(sections, title+":\n"+strings.TrimRight(body, "\n"))
@@ -59,11 +61,12 @@ func WriteHelp(cmd *cobra.Command, _ []string) {
 	}
 	add("Examples", cmd.Example)
 	add("Available Commands", helpTable(commands))
-	if details != "" {
-		sections = append(sections, details)
-	}
 	add("Flags", helpTable(flagRows(cmd.LocalFlags())))
 	add("Global Flags", helpTable(flagRows(cmd.InheritedFlags())))
+	for section := range strings.SplitSeq("Details\n"+details, "\n# ") {
+		title, body, _ := strings.Cut(section, "\n")
+		add(title, reflow(body, "  "))
+	}
 	if len(commands) > 0 {
 		sections = append(sections, fmt.Sprintf("Use %q for more information about a command.", cmd.CommandPath()+" [command] --help"))
 	}
@@ -110,19 +113,19 @@ func helpTable(rows []helpRow) string {
 	return b.String()
 }
 
-// reflow wraps each run of unindented lines that is too wide.
-func reflow(text string) string {
-	var lines, prose []string
+// reflow wraps and indents each run of unindented lines. It leaves the other lines as they are.
+func reflow(text, indent string) string {
+	var lines, words []string
 	for line := range strings.SplitSeq(text+"\n", "\n") {
 		if line != "" && line[0] != ' ' && line[0] != '\t' {
-			prose = append(prose, line)
+			words = append(words, strings.Fields(line)...)
 			continue
 		}
-		if slices.ContainsFunc(prose, func(s string) bool { return utf8.RuneCountInString(s) > helpWidth }) {
-			prose = Wrap(strings.Fields(strings.Join(prose, " ")), " ", helpWidth)
+		for _, wrapped := range Wrap(words, " ", helpWidth-len(indent)) {
+			lines = append(lines, indent+wrapped)
 		}
-		lines = append(append(lines, prose...), line)
-		prose = nil
+		lines = append(lines, line)
+		words = nil
 	}
 	return strings.Join(lines[:len(lines)-1], "\n")
 }

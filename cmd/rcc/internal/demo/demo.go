@@ -22,12 +22,14 @@ demo fails if the consumed records differ from the expected ones. It also compar
 the committed offsets and lag of two consumer groups: one uses this project's
 consumer, the other a plain kgo client.
 
+# The demo
 By default the demo starts an in-process broker and needs no installation. With
 -b, or bootstrap.servers in -X or -F, it runs on that cluster, where it creates a
 topic and two groups and deletes them afterwards. RCC_BROKERS is ignored, so that
 the demo never writes to a cluster by accident.
 
-With --serve, it instead keeps an in-process broker on loopback until Ctrl-C, for
+# With --serve
+rcc instead keeps an in-process broker on loopback until Ctrl-C, for
 other commands and programs to use. It writes committed, aborted and open
 transactions to the topic orders, and prints commands to try. Each partition keeps
 its last 4 MiB, in memory. Up to 32 other topics are created at their first use.

@@ -36,6 +36,7 @@ const help = `Serve the lag of consumer groups at read_committed, and the transa
 block partitions, as Prometheus metrics on /metrics. The groups may use any
 client. rcc only reads, and a scrape sends nothing to Kafka.
 
+# Lag and health
 Readable lag is an upper bound, and 0 if only markers and aborted records
 remain. rcc reads records only at a committed offset that has stopped advancing, or to check a
 doubtful age, and estimates the other ages from end offsets. A value that is not
@@ -44,6 +45,7 @@ rcc_exporter_unknown_rows, and exits with 0 on SIGTERM.
 
 /-/healthy succeeds while rcc runs, and /-/ready while /metrics has data.
 
+# Groups and topics
 A pattern is a regular expression for a whole name. A group or topic that is
 named with only letters, digits and ._- counts as unknown while it is missing.
 
@@ -52,6 +54,7 @@ topics and __consumer_offsets. --no-partition-labels sums counts, takes the
 maximum of ages and omits rcc_group_committed_offset; the result is absent if
 the value of any partition is unknown.
 
+# Accuracy
 If a commit is above the last stable offset, readable lag counts to the high
 watermark. Without a commit or an assignment, readable lag is absent. For records written
 before rcc started, an estimated age is usually within 10 % or 30 s, but its
@@ -59,6 +62,7 @@ error has no bound. rcc_group_readable_lag_error_seconds is +Inf for such an est
 alert. DESCRIBE_CONFIGS on the topics lets rcc recognise that compaction has
 removed a partition's last records.
 
+# Log and reloads
 rcc logs one problem of each collection, unless that repeats the last message,
 and the first failed connection to a broker at once.
 
@@ -69,7 +73,7 @@ the bootstrap servers, fetch sizes, the system's trust store, or values from -X,
 the environment or a pipe. New certificates and users in --web.config.file apply
 without a restart; turning TLS on or off needs one.
 
-Exit codes:
+# Exit codes
   0  SIGTERM
   1  the first login or TLS handshake was rejected, or --listen is unavailable
   2  invalid flags, properties or --web.config.file`

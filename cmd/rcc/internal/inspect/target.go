@@ -18,6 +18,7 @@ import (
 
 const targetHelp = `
 
+# Topics and directories
 DIR is a partition directory or one .log file; it needs no broker. If an argument
 could be both and brokers are configured, write ./DIR or pass --live. A topic is
 read up to the high watermark (HW) that each partition has when the read begins.

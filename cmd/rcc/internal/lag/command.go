@@ -24,6 +24,7 @@ const help = `Show the lag of consumer groups at read_committed, whichever clien
 -g selects groups, topics select all groups that consume them, and both together
 select those groups on those topics. rcc never joins a group or commits.
 
+# Columns
 READABLE is an upper bound: the number of offsets from the committed offset to
 the last stable offset (LSO). It is 0 if they hold only markers and aborted
 records, which rcc checks by reading up to the first deliverable record.
@@ -41,10 +42,7 @@ and --max-age still apply to all of READABLE, including the described lag.
 An offset commit in an open transaction is shown as pending and does not count.
 A member that starts on its partition waits until the transaction ends.
 
-Brokers omit groups and topics that you may not describe. If that can affect the
-report, rcc warns, and the result of a limit (--max-readable or --max-age) is unknown. In alerts, name both the groups and
-their topics.
-
+# Exit codes and unknown lag
 The exit code is 3 if a group exceeds --max-readable or --max-age, or else 4 if
 anything is unknown. Without a commit, lag counts from the log start; a limit
 that only such lag exceeds is unknown.
@@ -62,6 +60,11 @@ and Streams groups with neither tasks nor commits, are unknown with -g, and
 otherwise get a warning. Kafka does not list a group's first commit on a topic
 while it is pending; name the group and the topic to see it.
 
+# ACLs
+Brokers omit groups and topics that you may not describe. If that can affect the
+report, rcc warns, and the result of a limit (--max-readable or --max-age) is unknown. In alerts, name both the groups and
+their topics.
+
 With only topics, the report is complete if you may describe the cluster or
 every group. With only groups, it is complete if each has an assignment, or you
 may describe every topic. A DENY rule that overrides a wildcard grant is not
@@ -70,6 +73,7 @@ the authorizer's log. DESCRIBE on __consumer_offsets and on all groups lets rcc
 check that no group is missed while its coordinator moves. With --classify off,
 DESCRIBE on the topics replaces READ.
 
+# JSON
 -J prints one line per report, with these keys:
   schema, time   readcommitted.lag/1, and the time in RFC 3339 format
   groups         group, state, members, readable_lag, held_back,

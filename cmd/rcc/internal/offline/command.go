@@ -20,15 +20,17 @@ import (
 const help = `Read a partition's files without a broker. Nothing is written, so a running
 broker's directory is safe to read.
 
+# Paths
 Each PATH is a partition directory, a .log file, or a broker's log directory,
 which stands for its partitions. Files from one directory are read as one log.
 -J prints JSON lines.
 
+# Exit codes
 The exit code is 3 if a file is corrupt; the other files are still read. It is 4
 for a foreign format, or if the result is uncertain because a file is missing,
 unreadable or not named.
 
-Exit codes by state of the directory:
+# Exit codes by state of the directory
   0  no .index, .timeindex or snapshot; preallocated space or an incomplete
      batch at the end of the last segment; a segment deleted during the read;
      .cleaned, .swap and .deleted files, treated as by a restarting broker
@@ -47,11 +49,13 @@ Exit codes by state of the directory:
 
 dump exits with 4 only for an unreadable file or a foreign format.
 
+# JSON
 With -J, all commands but read print lines with the schema
 readcommitted.segment/1 and a type: batch, txnindex, transaction, problem or
 summary. Absent offsets are -1. A problem with "inconclusive" makes the exit
 code 4.
 
+# Missing and deleted data
 If the log has a corrupt or missing part, the marker of a transaction that is
 open there may be lost. Its outcome is then unknown, and read omits its records.
 The directory does not hold the high watermark, so its end can include

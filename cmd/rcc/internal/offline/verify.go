@@ -20,6 +20,7 @@ from the log, and print each difference with its effect on consumers. Records
 are not decompressed, and the time index is not checked. Adjacent bad entries of
 a .txnindex are one problem; after 100 of those, one more counts the file's rest.
 
+# Findings
 A "wrong index" can be rebuilt from the log, but a "corrupt batch" cannot. The
 text ends with the .index files to delete while the broker is stopped, so that it
 rebuilds their segments' indexes. It lists none for a partition that has a
@@ -30,6 +31,7 @@ Two faults of Apache Kafka are reported with their repair:
     only a warning unless they hide an aborted transaction.
   - A missing marker, which the producer's later batches show by their epoch.
 
+# JSON
 With -J, a problem has these fields, among others:
   topic, partition  from the directory's name
   severity          warning, or corrupt, also for a wrong index
@@ -40,7 +42,8 @@ With -J, a problem has these fields, among others:
                     producer_id, first_offset and last_offset, both inclusive;
                     other producers' records can lie between them
 
-This damage leaves the same files as a healthy partition, and is not detected.
+# Damage that is not detected
+This damage leaves the same files as a healthy partition.
 The parent directory's checkpoint files make the first three cases less likely.
   - The active segment loses a tail above the checkpointed high watermark and
     the last snapshot.
