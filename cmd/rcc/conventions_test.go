@@ -129,6 +129,37 @@ func TestHelpHasFlagsAfterExamplesAndTheRestUnderHeadings(t *testing.T) {
 	}
 }
 
+// Text that several commands need belongs in a help topic.
+func TestHelpStatesEachParagraphOnce(t *testing.T) {
+	const maxSharedWords = 20
+	texts := map[string]string{}
+	for _, topic := range helpTopics {
+		texts["rcc help "+topic.name] = topic.text
+	}
+	for _, cmd := range allCommands(newTestCommandLine()) {
+		// Cobra writes the help of completion, and that of help repeats the list of topics.
+		if words := commandWords(cmd); len(words) == 0 || words[0] != "completion" && words[0] != "help" {
+			texts[cmd.CommandPath()] = cmd.Long
+		}
+	}
+
+	owners := map[string]string{}
+	for name, text := range texts {
+		words := strings.Fields(text)
+		for i := range len(words) - maxSharedWords {
+			passage := strings.Join(words[i:i+maxSharedWords+1], " ")
+			if owner, seen := owners[passage]; seen && owner != name {
+				t.Errorf("%s and %s both say: %s", owner, name, passage)
+				break
+			}
+			owners[passage] = name
+		}
+		for _, topic := range captures(regexp.MustCompile(`"rcc help ([a-z-]+)"`), strings.Join(words, " ")) {
+			require.Contains(t, texts, "rcc help "+topic, name)
+		}
+	}
+}
+
 func TestHelpTopics(t *testing.T) {
 	root := string(requireExit(t, cli.ExitOK, "--help"))
 	for _, topic := range helpTopics {

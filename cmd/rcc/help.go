@@ -8,6 +8,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"example.com/readcommitted/cmd/rcc/internal/cli"
+	"example.com/readcommitted/cmd/rcc/internal/recordfmt"
 )
 
 // helpTopics are the pages of "rcc help TOPIC". They are not cobra commands, so that
@@ -15,11 +16,15 @@ import (
 var helpTopics = []struct{ name, summary, text string }{
 	{"dialects", "harmless differences from Apache Kafka", dialectsHelp},
 	{"exit-codes", "exit codes, their special cases, and signals", exitCodesHelp},
+	{"formats", "the JSON and the text formats of records", recordfmt.Help},
+	{"hanging", "when txn abort and txn commit write a marker", hangingHelp},
+	{"inspecting", "how explain, count and timeline read a log", inspectingHelp},
 	{"internal-topics", "which commands can make Kafka create a topic", internalTopicsHelp},
 	{"limits", "input limits, fetch sizes, timeouts and quotas", limitsHelp},
 	{"output", "stdout, stderr and the debug log", outputHelp},
 	{"properties", "brokers, TLS, SASL and other client properties", propertiesHelp},
 	{"syntax", "durations, rates and repeated flags", syntaxHelp},
+	{"times", "the forms of @TIME, and which offset it selects", timesHelp},
 }
 
 const exitCodesHelp = `Exit codes:

@@ -36,7 +36,7 @@ Apache Kafka.
 The window ends at the high watermark as of the start, unless --until sets an
 earlier end. To find a transaction's marker, the audit may read further.
 
-` + cli.WindowTimeHelp + `
+` + cli.TimeHelp + `
 
 --all-topics audits every topic that you may read, apart from internal ones. The
 summary counts the visible topics without READ, which do not change the exit

@@ -8,15 +8,8 @@ import (
 	"time"
 )
 
-// TimeHelp describes @TIME for the help of a command.
-const TimeHelp = `@TIME is a date or time such as @2026-01-31 or @2026-01-31T08:00:00+01:00, Unix
-time in seconds, milliseconds, microseconds or nanoseconds, or a relative time
-such as @-1h or @-7d. A time without a zone is UTC. rcc prints the resolved time.`
-
-// WindowTimeHelp is [TimeHelp] for a command that examines all offsets of a window.
-const WindowTimeHelp = TimeHelp + `
---from selects the first offset with that timestamp or a later one, even a marker.
---until selects the first such record that is plain or committed.`
+// TimeHelp introduces @TIME in the help of a command.
+const TimeHelp = `@TIME is a time such as @2026-01-31T08:00 (UTC) or @-1h. See "rcc help times".`
 
 const (
 	readAsUTC    = "no zone given, using UTC"

@@ -19,28 +19,8 @@ import (
 const targetHelp = `
 
 # Topics and directories
-DIR is a partition directory or one .log file; it needs no broker. If an argument
-could be both and brokers are configured, write ./DIR or pass --live. A topic is
-read up to the high watermark (HW) that each partition has when the read begins.
-The exit code is 3 for corrupt data, and 4 for a foreign format or an unknown
-outcome.
-
-A read of a topic follows leader changes, and fails after a minute without
-progress. If retention deletes unread offsets, it restarts, at most twice. If
-the broker skips offsets without evidence of compaction, transactions that were
-open at the gap are unknown. If a partition fails, count and timeline print the
-others and exit with its error; timeline -J lists it in failed_partitions.
-
-Some brokers begin each transaction with a fence, an offset that they never serve.
-If each transaction has its own missing offset before it, and no other is missing,
-rcc takes those for fences, and says so. A lost offset before a log's only
-transaction passes for a fence. If an open transaction has only its fence so far,
-the exit code is 4, after up to a minute. On a compacted topic, a fence counts as
-compacted. In a directory, no offset counts as a fence.
-
-A transaction is also unknown if its producer's later batches show that its
-marker is missing. On a topic, its last batch is read again to confirm that; if
-compaction has removed the batch meanwhile, the read restarts.`
+DIR is a partition directory or one .log file. "rcc help inspecting" has the exit
+codes.`
 
 const allPartitions = cli.AllPartitions
 

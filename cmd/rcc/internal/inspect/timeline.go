@@ -29,7 +29,7 @@ open record takes the whole cell. Open transactions get rows first, then the bus
 of the first 500 producers; the others share a row. Use --from and --until to zoom
 in; the end is the high watermark, or the end of a directory.
 
-` + cli.WindowTimeHelp
+` + cli.TimeHelp
 
 const minWidth, maxWidth = 40, 1000
 

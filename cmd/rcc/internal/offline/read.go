@@ -24,7 +24,7 @@ func (s *session) readCommand() *cobra.Command {
 		Long: `Print the committed and non-transactional records up to the last stable offset,
 in the formats of rcc consume. Undecided data is summarized on stderr.
 
-` + recordfmt.Help,
+"rcc help formats" has the keys of -J and the placeholders of -f.`,
 		Example: "  rcc segment read /var/lib/kafka/data/orders-0 -J",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			format, err := recordfmt.Choose(s.App, layout, false)

@@ -15,7 +15,7 @@ import (
 	"example.com/readcommitted/internal/escape"
 )
 
-// Help describes -J and -f for the help of a command.
+// Help describes -J and -f, for "rcc help formats".
 const Help = `-J or -f json prints one JSON object per line, with the keys topic, partition,
 offset, timestamp, key, value, headers (each with key and value), producer_id,
 producer_epoch, leader_epoch, transactional, and control for a marker. A key or
@@ -23,9 +23,9 @@ value is a string if it is valid UTF-8, and otherwise base64; key_encoding or
 value_encoding is then "base64". So binary values come in both forms.
 
 -f also takes a franz-go record format, such as '%t/%p@%o %k %v\n': %t topic,
-%p partition, %o offset, %k key, %v or %s value, %d timestamp, %h{%k=%v } headers,
-and %T, %K and %V lengths. For binary values, use '%v{hex}\n' or '%v{base64}\n',
-or '%v{unpack[>q]}\n' for an 8-byte number.`
+%p partition, %o offset, %k key, %v or %s value, %d timestamp, %h{%k=%v }
+headers, and %T, %K and %V lengths. For binary values, use '%v{hex}\n' or
+'%v{base64}\n', or '%v{unpack[>q]}\n' for an 8-byte number.`
 
 // RegisterFlag adds --format to cmd.
 func RegisterFlag(cmd *cobra.Command, layout *string) {
