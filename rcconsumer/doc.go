@@ -73,6 +73,9 @@
 // its first [ReplicaFetchBytes], while there is more to read below the LSO. A transaction
 // that a list names as aborted waits too, because it may have committed without a marker.
 //
+// A broker whose ApiVersions response lacks WriteTxnMarkers, such as Redpanda or WarpStream, may hide or remove
+// markers. There the wait ends after [ReplicaFetchBytes], by default 1 MiB, or at the LSO.
+//
 // No time counts during a pause or an outage, while the partition waits for room, or for a
 // second read to an end that it has seen. A slow response counts for at most 2 s per MiB,
 // and other consumers on the same link do not slow the clock. The time carries over to the
