@@ -25,6 +25,15 @@ import (
 
 const runbookPath = "../../docs/runbook.md"
 
+func TestManualRunbookExplainsEachCauseOfTheHealthAlert(t *testing.T) {
+	t.Parallel()
+	sources := slices.Concat(goSources(t, "rcconsumer", false), goSources(t, "rcworker", false), goSources(t, "rcpostgres", false))
+	causes := captures(regexp.MustCompile(`Cause = "(\w+)"`), sources...)
+	require.Contains(t, causes, "answer_late")
+	causes = slices.DeleteFunc(causes, func(cause string) bool { return cause == "blocked_by_transaction" }) // it has another alert
+	require.Subset(t, readManualPage(t, runbookPath).spans(), causes)
+}
+
 func TestManualRunbookHasASectionForEachAlert(t *testing.T) {
 	t.Parallel()
 	var alerts []string
