@@ -66,7 +66,8 @@ type Config struct {
 
 	// Concurrency is the most handlers that run at once. The default is 1, which handles each partition
 	// in offset order. If handlers compute rather than wait, use the number of cores: more would only delay
-	// the process's other goroutines, such as a liveness probe's.
+	// the process's other goroutines, such as a liveness probe's. With over four per core, handlers yield to protect
+	// those. Handlers that wait 2 ms then get half the rate beside one busy goroutine per core, and a quarter beside two.
 	Concurrency int
 	// Order applies if Concurrency is above 1, or with IsolateKeys.
 	Order Order

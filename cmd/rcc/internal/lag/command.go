@@ -40,7 +40,9 @@ aborted records follow those offsets, they do not count as lag. --max-readable
 and --max-age still apply to all of READABLE, including the described lag.
 
 An offset commit in an open transaction is shown as pending and does not count.
-A member that starts on its partition waits until the transaction ends.
+A member that starts on its partition waits until the transaction ends. A pending
+commit changes neither the status nor the exit code. If it stays, "rcc txn blocked
+__consumer_offsets" finds the transaction.
 
 # Exit codes and unknown lag
 The exit code is 3 if a group exceeds --max-readable or --max-age, or else 4 if
