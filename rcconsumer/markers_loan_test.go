@@ -15,7 +15,7 @@ import (
 	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
 
-// The tests of this file cover batches that wait for a marker inside their response. They measure the process heap, so
+// The tests of this file cover batches that wait for a marker inside their response. Most measure the process heap, so
 // they must not run in parallel.
 
 // heapNow returns the live bytes, and the bytes that have been allocated so far.
@@ -109,6 +109,27 @@ func TestLastingWaitLeavesNoResponseOnTheHeap(t *testing.T) {
 				meter.link.Disconnect()
 				require.Less(t, meter.live(), int64(4*size))
 			})
+		})
+	}
+}
+
+// The paused partitions' records have waited in responses that they share with the others. No poll frees those, so a turn
+// must not wait for that memory.
+func TestPausedRecordsThatHaveWaitedHoldUpNoTurn(t *testing.T) {
+	const partitions, paused = 12, 6
+	log := staggered(1, 10_000, 60, 240)
+	for range 12 { // the order in a request is random
+		rctest.WithSerialEnv(t, 3, partitions, func(t *testing.T, env *rctest.Env) {
+			r := newReplicaRead(t, env, testnet.Shape{RoundTrip: 2 * time.Millisecond, Bandwidth: 100_000_000})
+			r.add(partitions, log, 0)
+			c := r.consumer(rcconsumer.BufferBytes(6<<20), kgo.FetchMaxPartitionBytes(100_000))
+			r.poll(c, time.Minute, 1)
+			env.Sleep(200 * time.Millisecond)
+			for p := range int32(paused) {
+				c.PauseFetchPartitions(map[string][]int32{rctest.Topic: {p}})
+				delete(r.logs, p)
+			}
+			r.finish(c)
 		})
 	}
 }

@@ -359,7 +359,7 @@ func (l *Lease) Fill(size int64) bool {
 		return false
 	}
 	l.bytes = size
-	l.loan = loan{budget: b, size: size}
+	l.loan = loan{budget: b, size: size, leased: true}
 	l.Retain()
 	b.held += size
 	b.responses += l.slots
@@ -379,6 +379,7 @@ func (l *Lease) DropRecords(bytes int) {
 	defer l.budget.mu.Unlock()
 	l.bytes -= int64(bytes)
 	l.budget.held -= int64(bytes)
+	l.loan.endLeaseLocked()
 	l.budget.wakeLocked()
 }
 
@@ -403,6 +404,7 @@ func (l *Lease) Release() {
 	b := l.budget
 	b.mu.Lock()
 	b.held -= l.bytes
+	l.loan.endLeaseLocked()
 	b.responses -= l.slots
 	b.wakeLocked()
 	b.mu.Unlock()

@@ -6,16 +6,18 @@ import "example.com/readcommitted/internal/markerwait"
 // wait, and then to the lease of the response that has decided them. The loan charges the rest of the response, which
 // is its surplus, and takes no slot.
 type loan struct {
-	budget   *Budget
-	size     int64 // of the response
-	borrowed int64 // guarded by budget.mu
+	budget *Budget
+	size   int64 // of the response
+	// These are guarded by budget.mu:
+	borrowed int64
+	leased   bool // its lease still charges the whole response
 }
 
 // surplusDivisor lends no further response once the surplus could exceed a quarter of BufferBytes.
 const surplusDivisor = 4
 
 func (l *loan) surplus() int64 {
-	if l.borrowed == 0 {
+	if l.borrowed == 0 || l.leased {
 		return 0
 	}
 	return max(0, l.size-l.borrowed)
@@ -31,6 +33,14 @@ func (l *loan) Add(bytes int) {
 	b.surplus.Add(l.surplus() - before)
 	if l.surplus() < before {
 		b.wakeLocked()
+	}
+}
+
+// endLeaseLocked has the loan take over the charge of the response.
+func (l *loan) endLeaseLocked() {
+	if l.leased {
+		l.leased = false
+		l.budget.surplus.Add(l.surplus())
 	}
 }
 

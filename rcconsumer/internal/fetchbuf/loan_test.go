@@ -23,6 +23,7 @@ func TestLentResponseCountsOnceUntilItsLastBatchIsPolled(t *testing.T) {
 	loan := first.Loan()
 	loan.Add(30) // two partitions' batches wait
 	loan.Add(50)
+	require.EqualValues(t, 1000, b.Limit(), "the lease has charged the response")
 	first.Release()
 	require.EqualValues(t, 1000-120, b.Limit(), "the batches themselves count as undecided")
 
@@ -41,6 +42,7 @@ func TestResponsesThatAreNotLent(t *testing.T) {
 	b := NewBudget(1000, -1, nil)
 	first := response(t, b, 200)
 	first.Loan().Add(20)
+	first.DropRecords(200)
 	require.Nil(t, response(t, b, 100).Loan(), "the surplus could exceed a quarter")
 	require.NotNil(t, first.Loan(), "another partition adds no surplus")
 
