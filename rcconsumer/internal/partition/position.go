@@ -252,6 +252,7 @@ func (p *State) seekLocked(at int64, epoch int32) {
 
 	p.misjudged = false
 	p.wait.turn.account.Restart()
+	p.wait.turn.firstOffset = at
 	p.wait.recentLSOs = nil
 	p.lastTimestamp = time.Time{}
 	p.retry = retryState{}
