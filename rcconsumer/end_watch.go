@@ -214,7 +214,7 @@ func (w *endWatch) listUntilComplete(ctx context.Context, topics []string) (ends
 				}
 			case errors.Is(err, errNotStarted):
 				w.c.meta.refresh()
-			case !w.c.isRetriable(err) && ctx.Err() == nil:
+			case !w.c.isRetriable(err) && NeedsAction(w.c.classifyLogin(err)) && ctx.Err() == nil:
 				fatal = cmp.Or(fatal, err)
 			}
 		}
@@ -270,6 +270,9 @@ func (w *endWatch) list(ctx context.Context, topics []string) (ends []partitionE
 			case p == nil:
 				errs = append(errs, listError(k, errNotStarted))
 			default:
+				if epoch := p.Snapshot().LeaderEpoch; 0 <= epoch && epoch < meta.LeaderEpoch { // its end counts only under that leader
+					c.meta.refresh()
+				}
 				ends = append(ends, partitionEnd{p: p, topicID: t.TopicID, leaderEpoch: meta.LeaderEpoch})
 				byLeader[meta.Leader] = append(byLeader[meta.Leader], listQuery{key: k, epoch: meta.LeaderEpoch, timestamp: broker.Latest})
 			}
@@ -314,13 +317,17 @@ func (w *endWatch) listHighWatermarks(ctx context.Context, byLeader map[int32][]
 // subscribedPartitions returns the metadata of a topic's subscribed and consumed partitions. That is nil if one does not exist.
 func (c *Consumer) subscribedPartitions(t *kmsg.MetadataResponseTopic) map[int32]*kmsg.MetadataResponseTopicPartition {
 	existing := partitionsIn(t)
+	subscribed := make(map[int32]*kmsg.MetadataResponseTopicPartition)
+	for _, p := range c.partitionsOf(*t.Topic) {
+		// A topic that was recreated with fewer partitions leaves some without end offsets. One that has those is only
+		// missing from a stale response.
+		if id := p.Key().Partition; existing[id] != nil || p.Snapshot().Position.HighWatermark >= 0 {
+			subscribed[id] = existing[id]
+		}
+	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	subscribed := make(map[int32]*kmsg.MetadataResponseTopicPartition)
 	for id := range c.sub.StartOffsets(*t.Topic, slices.Collect(maps.Keys(existing))) {
-		subscribed[id] = existing[id]
-	}
-	for id := range c.parts[*t.Topic] {
 		subscribed[id] = existing[id]
 	}
 	return subscribed

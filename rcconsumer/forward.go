@@ -101,7 +101,7 @@ func (c *Consumer) BeginTransaction() error {
 // EndTransaction calls [kgo.Client.EndTransaction]. It commits no offsets.
 func (c *Consumer) EndTransaction(ctx context.Context, commit kgo.TransactionEndTry) error {
 	err := c.producerKgo.EndTransaction(ctx, commit)
-	if err == nil {
+	if err == nil || commit == kgo.TryAbort { // after a failed abort, there is nothing more to try
 		c.inTransaction.Store(false)
 	}
 	return err

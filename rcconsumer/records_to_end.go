@@ -16,7 +16,6 @@ import (
 
 	"example.com/readcommitted/internal/broker"
 	"example.com/readcommitted/rcconsumer/internal/notify"
-	"example.com/readcommitted/rcconsumer/internal/partition"
 )
 
 // RecordsToEnd is like [Consumer.Records], but ends once it has yielded the records of every transaction that had
@@ -24,13 +23,15 @@ import (
 //
 // It covers the subscribed partitions that exist at that time, from their positions up to their high watermarks. So it
 // waits for the transactions that are open then. It may yield later records too, even a part of a later transaction.
-// Afterwards, Records, a poll or another call goes on with no gap or repeat.
+// Afterwards, Records, a poll or another call goes on with no gap or repeat. Let no other goroutine poll meanwhile:
+// its records count as read, although it may not have handled them yet.
 //
 // It ends without an error only if each partition is at its end. Any error is its last value:
 //
 //   - a poll error for which [NeedsAction] is true, or a *kgo.ErrDataLoss. It skips the other poll errors;
-//   - a topic was recreated, a log has shrunk below its end, or kgo.ConsumeResetOffset has skipped records;
-//   - a partition is paused, held, stopped or removed before its end;
+//   - a topic was recreated, a log has shrunk below its end, or kgo.ConsumeResetOffset has skipped records. A recreation
+//     or a skip fails one call, even if it came before that call. Records that retention deletes are no error;
+//   - a partition is paused, held or stopped before its end. Removing one during the loop can be an error too;
 //   - an ACL is missing; or for 3 s, a topic or a named partition is missing, or a pattern matches no topic;
 //   - ctx is done. The error wraps ctx.Err(), and names the partitions that are left and what blocks them;
 //   - the consumer has a group, whose partitions can move, or [Consumer.BeginTransaction] has opened a transaction.
@@ -54,21 +55,16 @@ var errLoopExited = errors.New("the application has left its loop")
 const maxFinalRound = time.Second
 
 func (c *Consumer) readToEnd(ctx context.Context, yield func(*kgo.Record) bool) error {
-	switch {
-	case c.group != nil:
+	if c.group != nil {
 		return errors.New("a group's partitions can move to other members; use a consumer without kgo.ConsumerGroup")
-	case c.inTransaction.Load():
-		return errors.New("the read could wait for this client's own open transaction; call EndTransaction first")
-	}
-
-	jumps := make(map[*partition.State]*partition.Loss)
-	for _, p := range c.allPartitions() {
-		jumps[p] = p.ProgressTo(0, -1).Jump
 	}
 	var topics []string // nil stands for the whole subscription
 	for previous := time.Duration(math.MaxInt64); ; {
+		if c.inTransaction.Load() { // the loop's body may have opened it
+			return errors.New("the read could wait for this client's own open transaction; call EndTransaction first")
+		}
 		began := time.Now()
-		round := endRound{c: c, earlierJumps: jumps}
+		round := endRound{c: c}
 		if err := round.read(ctx, topics, yield); err != nil {
 			return err
 		}
@@ -100,10 +96,9 @@ func (c *Consumer) mayBeCompacted(ctx context.Context, topics []string) []string
 // endRound reads up to one set of ends. It yields records while its endWatch is still listing those, so that a failing
 // broker holds up no other's records.
 type endRound struct {
-	c            *Consumer
-	earlierJumps map[*partition.State]*partition.Loss // as of the call; those are no error
-	watch        *endWatch
-	scanDue      atomic.Bool
+	c       *Consumer
+	watch   *endWatch
+	scanDue atomic.Bool
 
 	all, left []partitionEnd // nil until they are listed
 	err       error          // ends the round
@@ -171,8 +166,9 @@ func (r *endRound) scan() {
 		progress := e.progress()
 		var err error
 		switch jump := progress.Jump; {
-		case jump != r.earlierJumps[e.p]:
-			err = errors.New(lossMessages[LossCause(jump.Cause)])
+		case jump != nil:
+			e.p.ClearJump(jump)
+			r.err = e.wrap(errors.New(lossMessages[LossCause(jump.Cause)])) // it replaces any error that a later call can find again
 		case e.reachedBy(&progress):
 			continue
 		case progress.Stop != nil:
@@ -198,6 +194,9 @@ var errRemovedBeforeEnd = errors.New("it is no longer consumed, and has not reac
 func (r *endRound) unreachedError(cause error) error {
 	r.all, _ = r.watch.result()
 	r.scan()
+	if r.err != nil {
+		return errors.Join(r.err, cause)
+	}
 	var details []string
 	if r.all == nil {
 		details = append(details, "the end offsets are not known yet")

@@ -272,8 +272,13 @@ func TestRecordsToEndFailsIfTheLogShrinksBelowItsEnd(t *testing.T) {
 	})
 }
 
-// The position is above the new end. But the new leader has other records at those offsets.
+// The position is at or above the new end. But the new leader has other records from offset 5 on.
 func TestRecordsToEndNoticesATruncationBeforeTheCall(t *testing.T) {
+	t.Run("shorter", func(t *testing.T) { testTruncationBeforeTheCall(t, 6) })
+	t.Run("as long", func(t *testing.T) { testTruncationBeforeTheCall(t, 9) })
+}
+
+func testTruncationBeforeTheCall(t *testing.T, last int64) {
 	rctest.WithEnv(t, 2, 1, func(t *testing.T, env *rctest.Env) {
 		lead := env.StubLeaders([2]int32{0, 1})
 		stub := env.Stub(0, rctest.EpochLog(1, 0, 9)...)
@@ -284,11 +289,55 @@ func TestRecordsToEndNoticesATruncationBeforeTheCall(t *testing.T) {
 		env.Update(func() { env.FetchDelay = time.Second })
 		env.Sleep(time.Second)
 		env.StubEpochEnds(map[int32]*kmsg.OffsetForLeaderEpochResponseTopicPartition{1: rctest.EpochEnd(1, 5)})
-		env.ReplaceLog(stub, 2, rctest.EpochLog(1, 0, 4), rctest.EpochLog(2, 5, 6))
+		env.ReplaceLog(stub, 2, rctest.EpochLog(1, 0, 4), rctest.EpochLog(2, 5, last))
 		lead([2]int32{1, 2})
 		_, err := readToEnd(t, c, nil)
 		require.ErrorAs(t, err, new(*kgo.ErrDataLoss))
-		require.Equal(t, []int64{5, 6}, offsetsToEnd(t, c))
+		require.Equal(t, rctest.OffsetRange(5, last), offsetsToEnd(t, c))
+	})
+}
+
+// The consumer has long restarted in the new topic, which has fewer partitions. The program still has the old one's keys.
+func TestRecordsToEndFailsOnceAfterARecreation(t *testing.T) {
+	rctest.WithEnv(t, 1, 2, func(t *testing.T, env *rctest.Env) {
+		env.Produce(rctest.Topic, 0, "a", "b")
+		c := env.Consumer(kgo.ConsumeTopics(rctest.Topic), quiet())
+		require.Len(t, offsetsToEnd(t, c), 2)
+		env.RecreateTopic()
+		env.Produce(rctest.Topic, 0, "c")
+		env.Sleep(30 * time.Second)
+
+		records, err := readToEnd(t, c, nil)
+		require.ErrorContains(t, err, "the topic was recreated")
+		require.Equal(t, []int64{0}, append(rctest.OffsetsOf(records), offsetsToEnd(t, c)...))
+	})
+}
+
+func TestRecordsToEndRetriesAnUnknownServerError(t *testing.T) {
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
+		env.Stub(0, batchtest.Data(0, 0))
+		failures := 0
+		env.EditListOffsets = func(_ *kmsg.ListOffsetsRequest, resp *kmsg.ListOffsetsResponse) {
+			if failures < 3 {
+				failures++
+				resp.Topics[0].Partitions[0].ErrorCode = kerr.UnknownServerError.Code
+			}
+		}
+		require.Len(t, offsetsToEnd(t, env.Consumer(rctest.StartAt(0))), 1)
+	})
+}
+
+// The second round would wait for that transaction until it times out.
+func TestRecordsToEndRefusesATransactionOfItsLoop(t *testing.T) {
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
+		env.Produce(rctest.Topic, 0, "a")
+		env.EnableCompaction()
+		c := env.Consumer(kgo.ConsumeTopics(rctest.Topic), kgo.TransactionalID("own"))
+		_, err := readToEnd(t, c, func(*kgo.Record) {
+			env.Sleep(2 * time.Second)
+			require.NoError(t, c.BeginTransaction())
+		})
+		require.ErrorContains(t, err, "call EndTransaction first")
 	})
 }
 

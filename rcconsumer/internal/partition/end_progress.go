@@ -13,7 +13,7 @@ type EndProgress struct {
 	// Stop is the error of a hold or a stop, once polls have returned all records before it.
 	Stop error
 	// Jump is the latest event that has moved the position past records that are still in the log, or into a recreated
-	// topic. It is nil if there has been none. No poll returns an error for those.
+	// topic. No poll returns an error for those. It is nil if there has been none since ClearJump.
 	Jump *Loss
 }
 
@@ -30,9 +30,19 @@ func (p *State) ProgressTo(end int64, leaderEpoch int32) EndProgress {
 	// A position above the end may have read on. But it may also be a start offset beyond the log, or in a part that the
 	// current leader has lost. Only end offsets from that leader tell these apart.
 	hasReadOn := p.endOffsetsEpoch >= leaderEpoch && pos.Next <= pos.HighWatermark
-	inLog := (pos.Next <= end || hasReadOn) && !p.mustValidateLocked()
+	validated := p.leaderEpoch >= leaderEpoch && !p.mustValidateLocked()
+	inLog := (pos.Next <= end || hasReadOn) && validated
 	progress.AtEnd = max(pos.Next, pos.CompactedTo) >= end && pos.Next >= 0 && inLog && !p.resettingLocked() && !p.topicID.Suspect()
 	return progress
+}
+
+// ClearJump records that the application has been told of a jump.
+func (p *State) ClearJump(reported *Loss) {
+	p.lockPassive()
+	defer p.unlock()
+	if p.lastJump == reported {
+		p.lastJump = nil
+	}
 }
 
 // recordJumpLocked precedes the dispatch of a loss.
