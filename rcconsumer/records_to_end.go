@@ -73,7 +73,8 @@ func (c *Consumer) readToEnd(ctx context.Context, yield func(*kgo.Record) bool) 
 			return nil
 		}
 		previous = took
-		if topics = c.mayBeCompacted(ctx, topicsOf(round.all)); len(topics) == 0 {
+		topics = c.mayBeCompacted(ctx, topicsOf(round.all))
+		if len(topics) == 0 {
 			return nil
 		}
 	}

@@ -189,7 +189,8 @@ func TestRecordsToEndFollowsTheLoopsSeeksAndExit(t *testing.T) {
 	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 		env.Stub(0, batchtest.Data(0, 3))
 		c := env.Consumer(kgo.ConsumeTopics(rctest.Topic))
-		for range c.RecordsToEnd(t.Context()) {
+		for _, err := range c.RecordsToEnd(t.Context()) {
+			require.NoError(t, err)
 			break
 		}
 		retry := sync.OnceFunc(func() { c.SetOffsets(map[string]map[int32]kgo.EpochOffset{rctest.Topic: {0: {Epoch: -1, Offset: 3}}}) })
