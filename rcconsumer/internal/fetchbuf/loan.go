@@ -53,7 +53,9 @@ func (l *Lease) Loan() markerwait.Loan {
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if l.loan.borrowed == 0 && b.surplus.Load()+l.loan.size > b.limit/surplusDivisor {
+	// A busy application would keep the surplus until it has handled the whole transaction, and starve other backlogs.
+	busy := b.starvedSince.IsZero()
+	if l.loan.borrowed == 0 && (busy || b.surplus.Load()+l.loan.size > b.limit/surplusDivisor) {
 		return nil
 	}
 	return &l.loan

@@ -19,6 +19,7 @@ func response(t *testing.T, b *Budget, size int64) *Lease {
 
 func TestLentResponseCountsOnceUntilItsLastBatchIsPolled(t *testing.T) {
 	b := NewBudget(1000, 1, nil)
+	b.AddWaitingPolls(1)
 	first := response(t, b, 200)
 	loan := first.Loan()
 	loan.Add(30) // two partitions' batches wait
@@ -41,6 +42,8 @@ func TestLentResponseCountsOnceUntilItsLastBatchIsPolled(t *testing.T) {
 func TestResponsesThatAreNotLent(t *testing.T) {
 	b := NewBudget(1000, -1, nil)
 	first := response(t, b, 200)
+	require.Nil(t, first.Loan(), "the application is busy")
+	b.AddWaitingPolls(1)
 	first.Loan().Add(20)
 	first.DropRecords(200)
 	require.Nil(t, response(t, b, 100).Loan(), "the surplus could exceed a quarter")
@@ -49,5 +52,7 @@ func TestResponsesThatAreNotLent(t *testing.T) {
 	reusable := response(t, b, 10)
 	reusable.Buffer = new(recycle.Buffers).Get(10)
 	require.Nil(t, reusable.Loan())
-	require.Nil(t, response(t, NewBudget(1000, -1, NewWaitPool(1000)), 10).Loan())
+	pooled := NewBudget(1000, -1, NewWaitPool(1000))
+	pooled.AddWaitingPolls(1)
+	require.Nil(t, response(t, pooled, 10).Loan())
 }
