@@ -37,11 +37,8 @@ func (e partitionEnd) reached() bool { return e.reachedBy(new(e.progress())) }
 
 // reachedBy is false while the position is in another topic of the same name.
 func (e partitionEnd) reachedBy(progress *partition.EndProgress) bool {
-	return progress.AtEnd && !differ(e.topicID, progress.TopicID)
+	return progress.AtEnd && !topicid.Differ(e.topicID, progress.TopicID)
 }
-
-// differ is false if an ID is unknown, as before Kafka 2.8.
-func differ(a, b topicid.ID) bool { return a != b && a != topicid.None && b != topicid.None }
 
 func (e partitionEnd) isBlockedAt(pos partition.Position) bool {
 	return !pos.ReadUncommitted && 0 <= pos.LastStableOffset && pos.LastStableOffset < e.offset
@@ -158,7 +155,7 @@ func checkEnds(ends, current []partitionEnd) error {
 		i, found := slices.BinarySearchFunc(current, e, compareEnds)
 		switch {
 		case !found: // the round notices a partition that was removed
-		case differ(e.topicID, current[i].topicID):
+		case topicid.Differ(e.topicID, current[i].topicID):
 			return e.wrap(errors.New(lossMessages[LossTopicRecreated]))
 		case current[i].offset < e.offset: // even a new leader lists no lower one, unless it has lost records (KIP-207)
 			return e.wrap(fmt.Errorf("the log was truncated from offset %d to %d, and records may be lost", e.offset, current[i].offset))
@@ -253,7 +250,7 @@ func (w *endWatch) list(ctx context.Context, topics []string) (ends []partitionE
 	byLeader := make(map[int32][]listQuery)
 	for i := range resp.Topics {
 		t := &resp.Topics[i]
-		if t.Topic == nil || (byPattern && (t.IsInternal || !c.cfg.matches(*t.Topic))) {
+		if c.ignoresListed(t, byPattern) {
 			continue
 		}
 		if err := kerr.ErrorForCode(t.ErrorCode); err != nil {

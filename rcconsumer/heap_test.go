@@ -54,11 +54,17 @@ func (meter *heapMeter) live() int64 {
 	meter.link.Disconnect()
 	defer meter.link.Restore()
 	meter.env.Sleep(time.Second)
+	live, _ := heapNow()
+	return live - meter.base
+}
+
+// heapNow returns the live bytes, and the bytes that have been allocated so far.
+func heapNow() (live, allocated int64) {
 	runtime.GC()
 	runtime.GC() // empties the sync.Pools
 	var m runtime.MemStats
 	runtime.ReadMemStats(&m)
-	return int64(m.HeapAlloc) - meter.base
+	return int64(m.HeapAlloc), int64(m.TotalAlloc)
 }
 
 func TestReturnedResponsesAreNotRetained(t *testing.T) {

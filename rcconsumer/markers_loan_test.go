@@ -1,7 +1,6 @@
 package rcconsumer_test
 
 import (
-	"runtime"
 	"testing"
 	"time"
 
@@ -17,15 +16,6 @@ import (
 
 // The tests of this file cover batches that wait for a marker inside their response. Most measure the process heap, so
 // they must not run in parallel.
-
-// heapNow returns the live bytes, and the bytes that have been allocated so far.
-func heapNow() (live, allocated int64) {
-	runtime.GC()
-	runtime.GC() // empties the sync.Pools
-	var m runtime.MemStats
-	runtime.ReadMemStats(&m)
-	return int64(m.HeapAlloc), int64(m.TotalAlloc)
-}
 
 // Nearly all batches wait. A copy of each would allocate the log once more than a consumer without the wait does.
 func TestLargeTransactionsAreNotCopiedOnTheHeap(t *testing.T) {
