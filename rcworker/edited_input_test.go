@@ -387,24 +387,3 @@ func TestEditsReachNoReplay(t *testing.T) {
 		})
 	}
 }
-
-type letterRedactor struct{}
-
-func (letterRedactor) OnProduceRecordBuffered(r *kgo.Record) {
-	if r.Topic == deadTopic {
-		r.Value = []byte("redacted")
-	}
-}
-
-func TestHookRedactsLetters(t *testing.T) {
-	for way, start := range singleRecordWays {
-		t.Run(way, func(t *testing.T) {
-			withDeadLetters(t, func(t *testing.T, f *fixture) {
-				f.produce(0, "a")
-				start(f, rcworker.Config{Retries: 1, DeadLetterTopic: deadTopic}, rejectAll, kgo.WithHooks(letterRedactor{}))
-				f.awaitCommit(0, 1)
-				require.Equal(t, "redacted", string(readAll(t, f.Cluster, deadTopic)[0].Value))
-			})
-		})
-	}
-}

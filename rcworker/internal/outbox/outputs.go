@@ -108,9 +108,12 @@ func appendBytes(b, field []byte) []byte {
 	return append(binary.AppendVarint(b, int64(len(field))), field...)
 }
 
-// Unpack appends the records. One without a timestamp gets now. Their bytes must not be changed.
+// Unpack appends the records. One without a timestamp gets now.
+//
+// A produce hook may change a record's bytes in place, as to encrypt them, and after an abort it gets the record again.
+// So each call returns new bytes.
 func (o *Outputs) Unpack(records []kgo.Record, now time.Time) []kgo.Record {
-	in := reader(o.data)
+	in := reader(slices.Clone(o.data))
 	for i := range o.Count {
 		records = append(records, kgo.Record{Timestamp: now})
 		r := &records[len(records)-1]
