@@ -353,7 +353,8 @@ func TestPurgeAndAddConsumesRecreatedTopic(t *testing.T) {
 }
 
 // A hook that seeks or removes its partition must not cause a deadlock or the
-// delivery of discarded records.
+// delivery of discarded records. A record's hook runs once the poll has taken the
+// record, so a seek there acts like one after that poll.
 func TestHooksCanChangeAssignment(t *testing.T) {
 	changes := map[string]func(*rcconsumer.Consumer){
 		"seek":   func(c *rcconsumer.Consumer) { rctest.Seek(c, 2) },
@@ -370,8 +371,11 @@ func TestHooksCanChangeAssignment(t *testing.T) {
 				hook.consumer.Store(c)
 				c.AddConsumePartitions(rctest.Partition0At(rctest.Exactly(0)))
 				require.Equal(t, rctest.OffsetRange(6, 9), rctest.ReadOffsets(t, c, 4))
-				rctest.RequireEmptyPoll(t, c, 5*time.Second)
 				require.Equal(t, int32(3), hook.changed.Load())
+				if name != "pause" { // the record's hook has gone back to offset 2
+					require.Equal(t, rctest.OffsetRange(6, 9), rctest.ReadOffsets(t, c, 4))
+				}
+				rctest.RequireEmptyPoll(t, c, 5*time.Second)
 			})
 		})
 	}

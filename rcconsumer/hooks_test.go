@@ -255,16 +255,50 @@ func TestBufferedAndUnbufferedHooksBalance(t *testing.T) {
 		c.ResumeFetchTopics(rctest.Topic)
 		require.Len(t, rctest.Offsets(c.PollRecords(t.Context(), 1)), 1)
 		c.Close()
-		rctest.Eventually(t, "every buffered record to be unbuffered", func() bool {
-			hook.Lock()
-			defer hook.Unlock()
-			return hook.Buffered == hook.Unbuffered
-		})
 		hook.Lock()
 		defer hook.Unlock()
 		require.Equal(t, 3+19+4+1, hook.Polled)
-		require.Equal(t, hook.Buffered, hook.Polled+7+5)
+		require.Equal(t, hook.Polled, hook.Buffered)
+		require.Equal(t, hook.Polled, hook.Unbuffered)
 	})
+}
+
+// inPlaceDecrypter counts its calls for a record in the first byte of the value.
+type inPlaceDecrypter struct{}
+
+func (inPlaceDecrypter) OnFetchRecordBuffered(r *kgo.Record) { r.Value[0]++ }
+
+// The decoded records of all paused partitions exceed the buffer, so their batches are decoded several times.
+// Uncompressed records share their bytes with those batches.
+func TestHookChangesEachRecordOnceBesidePauses(t *testing.T) {
+	const partitions, records = 16, 2000
+	for _, codec := range []batchtest.Codec{batchtest.None, batchtest.Snappy} {
+		t.Run(codec.String(), func(t *testing.T) {
+			rctest.InBothModes(t, func(t *testing.T, mode kgo.Opt) {
+				rctest.WithEnv(t, 1, partitions, func(t *testing.T, env *rctest.Env) {
+					for p := range int32(partitions) {
+						env.Stub(p, rctest.BatchesOf(1, records, 1, codec)...)
+					}
+					var reads batchReads
+					c := env.Consumer(mode, rctest.FirstPartitions(partitions), rcconsumer.BufferBytes(2*rctest.MiB), kgo.WithHooks(inPlaceDecrypter{}, &reads))
+					timesDecrypted := map[byte]int{}
+					for left := partitions * records; left > 0; {
+						if paused := c.PauseFetchPartitions(nil); len(paused[rctest.Topic]) == partitions {
+							c.ResumeFetchPartitions(paused)
+						}
+						polled := c.PollRecords(t.Context(), records/4).Records()
+						for _, r := range polled {
+							timesDecrypted[r.Value[0]]++
+						}
+						c.PauseFetchPartitions(map[string][]int32{rctest.Topic: {polled[0].Partition}})
+						left -= len(polled)
+					}
+					require.Equal(t, map[byte]int{1: partitions * records}, timesDecrypted)
+					require.Greater(t, len(reads.all), partitions, "some batch must be decoded again")
+				})
+			})
+		})
+	}
 }
 
 // batchReads records the metrics passed to OnFetchBatchRead.

@@ -88,13 +88,17 @@ func (p *recordPool) GetRecords(n int) []kgo.Record { p.out.Add(1); return make(
 func (p *recordPool) PutRecords([]kgo.Record) { p.out.Add(-1) }
 
 func TestDiscardedRecordsReturnToTheirPool(t *testing.T) {
-	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
-		env.Stub(0, batchtest.Data(0, 9))
-		var pool recordPool
-		c := env.Consumer(rctest.StartAt(0), kgo.WithPools(&pool))
-		c.PollRecords(t.Context(), 3).EachRecord((*kgo.Record).Recycle)
-		require.EqualValues(t, 1, pool.out.Load())
-		rctest.Seek(c, 10)
-		require.Zero(t, pool.out.Load())
-	})
+	for name, hooks := range map[string][]kgo.Hook{"no hook": nil, "record hooks": {new(rctest.CountingHook)}} {
+		t.Run(name, func(t *testing.T) {
+			rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
+				env.Stub(0, batchtest.Data(0, 9))
+				var pool recordPool
+				c := env.Consumer(rctest.StartAt(0), kgo.WithPools(&pool), kgo.WithHooks(hooks...))
+				c.PollRecords(t.Context(), 3).EachRecord((*kgo.Record).Recycle)
+				require.EqualValues(t, 1, pool.out.Load())
+				rctest.Seek(c, 10)
+				require.Zero(t, pool.out.Load())
+			})
+		})
+	}
 }

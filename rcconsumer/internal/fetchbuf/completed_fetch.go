@@ -6,7 +6,6 @@ import (
 	"slices"
 	"unsafe"
 
-	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"example.com/readcommitted/internal/pass"
@@ -75,19 +74,14 @@ func (cf *CompletedFetch) RemoveChunk(b *Budget) *Chunk {
 	return c
 }
 
-// DropChunks frees the decoded records but keeps their batches. It returns the
-// rest of the open chunk, which the caller must recycle or pass to hooks.
-func (cf *CompletedFetch) DropChunks(b *Budget) (unbuffered []*kgo.Record) {
-	if cf.HasOpenChunk() {
-		unbuffered = cf.Chunks[0].Records
-	}
+// DropChunks frees the decoded records but keeps their batches.
+func (cf *CompletedFetch) DropChunks(b *Budget) {
 	for len(cf.Chunks) > 0 {
-		cf.RemoveChunk(b)
+		pass.Recycle(cf.RemoveChunk(b).Records)
 	}
 	cf.DecodeErr = nil
 	cf.DecodeAhead = false
 	cf.Drops++
-	return unbuffered
 }
 
 // Sizes in a Fetch response, in bytes.
@@ -202,10 +196,9 @@ func (cf *CompletedFetch) OnlyError() bool {
 }
 
 // Discard is like DropChunks, but also releases the response.
-func (cf *CompletedFetch) Discard(b *Budget) (unbuffered []*kgo.Record) {
-	unbuffered = cf.DropChunks(b)
+func (cf *CompletedFetch) Discard(b *Budget) {
+	cf.DropChunks(b)
 	cf.ReleaseResponse()
-	return unbuffered
 }
 
 // ReleaseResponse drops the batches and the reference to the Fetch response.

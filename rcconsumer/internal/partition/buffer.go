@@ -35,7 +35,7 @@ func (p *State) clearBufferLocked() {
 // discardLocked frees the memory of fetches.
 func (p *State) discardLocked(fetches []*fetchbuf.CompletedFetch) {
 	for _, cf := range fetches {
-		p.env.Hooks.discardRecords(cf.Discard(p.env.Budget))
+		cf.Discard(p.env.Budget)
 	}
 }
 
@@ -174,6 +174,6 @@ func (p *State) DropDecoded() {
 		if cf.Resumed {
 			cf.Batches[0].From = max(cf.Batches[0].From, p.pos.Next)
 		}
-		p.env.Hooks.discardRecords(cf.DropChunks(p.env.Budget))
+		cf.DropChunks(p.env.Budget)
 	}
 }

@@ -84,9 +84,10 @@ func (p *State) decodeChunkLocked(cf *fetchbuf.CompletedFetch, limit fetchbuf.Li
 	return chunk, err
 }
 
-// openChunkLocked passes the first chunk to the hooks, with p.mu released.
+// openChunkLocked lets polls take the records of the first chunk. It reports its batches to the hooks, with p.mu released.
 func (p *State) openChunkLocked(cf *fetchbuf.CompletedFetch) {
-	chunk, drops := cf.Chunks[0], cf.Drops
+	chunk := cf.Chunks[0]
+	chunk.Open = true
 	cf.Lease.MarkPolled()
 	if topic := p.recordTopicLocked(); len(chunk.Records) > 0 && !topicname.Same(chunk.Records[0].Topic, topic) {
 		for _, r := range chunk.Records { // decoded before the position passed a truncation
@@ -94,26 +95,10 @@ func (p *State) openChunkLocked(cf *fetchbuf.CompletedFetch) {
 		}
 	}
 
-	if p.env.Hooks.wantsRead || p.env.Hooks.wantsRecords {
+	if p.env.Hooks.wantsRead {
 		p.unlock()
 		p.env.Hooks.batchesRead(cf.Broker, p.Key(), chunk.Metrics[:min(len(chunk.Metrics), len(chunk.Counts))])
-		p.env.Hooks.buffered(chunk.Records)
 		p.lock()
-	}
-
-	if cf.Drops == drops {
-		chunk.Open = true
-		return
-	}
-
-	// The chunk was dropped while the hooks ran. It was not open yet, so nothing else reports its records as
-	// unbuffered.
-	p.unlock()
-	defer p.lock()
-	if p.env.Hooks.wantsRecords {
-		p.env.Hooks.unbuffered(chunk.Records, false)
-	} else {
-		pass.Recycle(chunk.Records)
 	}
 }
 

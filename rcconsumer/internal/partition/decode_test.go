@@ -2,7 +2,6 @@ package partition
 
 import (
 	"math/rand/v2"
-	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -18,9 +17,8 @@ import (
 
 // hookLog has kgo's hooks for records and batches.
 type hookLog struct {
-	mu                          sync.Mutex
-	buffered, polled, discarded []int64
-	batches                     int
+	buffered, polled []int64
+	batches          int
 	// onBatch runs once, in the first hook for a chunk, unless it is nil.
 	onBatch func()
 }
@@ -41,16 +39,12 @@ func (h *hookLog) OnFetchBatchRead(kgo.BrokerMetadata, string, int32, kgo.FetchB
 func (h *hookLog) OnFetchRecordBuffered(r *kgo.Record) { h.buffered = append(h.buffered, r.Offset) }
 
 func (h *hookLog) OnFetchRecordUnbuffered(r *kgo.Record, polled bool) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
 	if polled {
 		h.polled = append(h.polled, r.Offset)
-	} else {
-		h.discarded = append(h.discarded, r.Offset)
 	}
 }
 
-func TestEachBufferedRecordIsUnbufferedOnce(t *testing.T) {
+func TestHooksGetNoDroppedRecord(t *testing.T) {
 	for name, drop := range map[string]func(*State){
 		"a seek": func(p *State) { p.Seek(at(9)) }, "an eviction": (*State).Evict, "dropped chunks": (*State).DropDecoded, "a stop": (*State).Stop,
 	} {
@@ -60,8 +54,8 @@ func TestEachBufferedRecordIsUnbufferedOnce(t *testing.T) {
 			f.fetch(data(0, 2))
 			f.take(1)
 			drop(f.p)
-			f.p.env.Hooks.Wait()
-			require.Equal(t, [][]int64{{0, 1, 2}, {0}, {1, 2}}, [][]int64{h.buffered, h.polled, h.discarded})
+			require.Equal(t, []int64{0}, h.buffered)
+			require.Equal(t, []int64{0}, h.polled)
 			require.Equal(t, 1, h.batches)
 		})
 	}
@@ -84,9 +78,8 @@ func TestSeekWhileThePollHasReleasedTheLock(t *testing.T) {
 			}
 			f.fetch(data(0, 2))
 			f.requireError(nil)
-			f.p.env.Hooks.Wait()
-			require.Equal(t, h.buffered, h.discarded)
-			require.Equal(t, inHook, len(h.buffered) == 3)
+			require.Empty(t, h.buffered)
+			require.Equal(t, inHook, h.batches == 1)
 			require.EqualValues(t, 9, f.position())
 			require.Zero(t, f.p.env.Budget.Buffered())
 		})

@@ -1,5 +1,5 @@
 // Package partition holds the state of a consumed partition, and every rule that changes it. It sends
-// no request and starts no goroutine, except for hooks. The consumer does the I/O: it asks a [State]
+// no request and starts no goroutine. The consumer does the I/O: it asks a [State]
 // for the next request, sends it, and applies the response.
 //
 // Each method of a State locks it, makes one transition, and unlocks it. The unlock passes the

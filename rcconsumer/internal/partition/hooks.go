@@ -1,15 +1,8 @@
 package partition
 
-import (
-	"sync"
+import "github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/twmb/franz-go/pkg/kgo"
-
-	"example.com/readcommitted/internal/pass"
-)
-
-// RecordHooks calls kgo's hooks for records and batches. Only discardRecords may be called with a
-// partition's lock held.
+// RecordHooks calls kgo's hooks for records and batches. No partition's lock may be held meanwhile.
 type RecordHooks struct {
 	onBuffered   []kgo.HookFetchRecordBuffered
 	onUnbuffered []kgo.HookFetchRecordUnbuffered
@@ -17,8 +10,7 @@ type RecordHooks struct {
 	// wantsRecords is set if either of the first two has an entry, and wantsRead if the third has.
 	wantsRecords, wantsRead bool
 
-	broker   func(id int32) kgo.BrokerMetadata
-	discards sync.WaitGroup // goroutines started by discardRecords
+	broker func(id int32) kgo.BrokerMetadata
 }
 
 // NewRecordHooks selects the hooks for records and batches. broker describes a broker to them.
@@ -43,21 +35,19 @@ func implementing[T kgo.Hook](hooks []kgo.Hook) (found []T) {
 	return found
 }
 
-// Wait waits until the hooks have got all discarded records.
-func (h *RecordHooks) Wait() { h.discards.Wait() }
-
-func (h *RecordHooks) buffered(records []*kgo.Record) {
+// returned passes the records that a poll returns to both kinds of hooks.
+//
+// A hook may change a record in place, as to decrypt it, and an uncompressed record shares its bytes with its batch.
+// If hooks got a record that stays in the buffer, [State.DropDecoded] could have it decoded and changed a second time.
+func (h *RecordHooks) returned(records []*kgo.Record) {
 	for _, hook := range h.onBuffered {
 		for _, r := range records {
 			hook.OnFetchRecordBuffered(r)
 		}
 	}
-}
-
-func (h *RecordHooks) unbuffered(records []*kgo.Record, polled bool) {
 	for _, hook := range h.onUnbuffered {
 		for _, r := range records {
-			hook.OnFetchRecordUnbuffered(r, polled)
+			hook.OnFetchRecordUnbuffered(r, true)
 		}
 	}
 }
@@ -71,14 +61,4 @@ func (h *RecordHooks) batchesRead(broker int32, k Key, batches []kgo.FetchBatchM
 			hook.OnFetchBatchRead(meta, k.Topic, k.Partition, m)
 		}
 	}
-}
-
-// discardRecords disposes of decoded records that no poll returns. As in kgo,
-// hooks get them on another goroutine, and may keep or recycle them.
-func (h *RecordHooks) discardRecords(records []*kgo.Record) {
-	if len(records) > 0 && h.wantsRecords {
-		h.discards.Go(func() { h.unbuffered(records, false) })
-		return
-	}
-	pass.Recycle(records)
 }

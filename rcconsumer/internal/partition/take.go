@@ -231,7 +231,7 @@ func (p *State) takeRecordsLocked(limit *fetchbuf.Limit) []*kgo.Record {
 
 	if p.env.Hooks.wantsRecords {
 		p.unlock()
-		p.env.Hooks.unbuffered(records, true)
+		p.env.Hooks.returned(records)
 		p.lock()
 	}
 	return records
