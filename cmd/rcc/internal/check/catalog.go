@@ -127,6 +127,7 @@ func newAboutCommand(a *cli.App) *cobra.Command {
 	return &cobra.Command{
 		Use:     "about ID...",
 		Short:   "explain a scenario or invariant: requirement, consequence, sources",
+		Long:    "Explain a scenario or invariant: what it requires, what a violation does to\nconsumers, and its sources.",
 		Example: "  rcc check about A-02\n  rcc check about U3\n  rcc check about nested",
 		Args: func(_ *cobra.Command, args []string) error {
 			if len(args) == 0 {

@@ -21,6 +21,7 @@ func (s *session) producersCommand() *cobra.Command {
 		Use:     "producers TOPIC[/PARTITION]...",
 		Aliases: []string{"describe-producers"},
 		Short:   "show the leader's state of idempotent and transactional producers",
+		Long:    "Show the leader's state of idempotent and transactional producers.",
 		Example: "  rcc txn producers orders/0 -b kafka-1:9092",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			scope, err := parseScope(cli.Unique(t.appendTo(args)))
