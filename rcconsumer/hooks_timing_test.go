@@ -1,6 +1,8 @@
 package rcconsumer_test
 
 import (
+	"os"
+	"os/exec"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -11,6 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"example.com/readcommitted/internal/testkit/batchtest"
 	"example.com/readcommitted/rcconsumer"
 	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
@@ -24,13 +27,76 @@ func (h atSecondRecord) OnFetchRecordUnbuffered(r *kgo.Record, polled bool) {
 	}
 }
 
-func TestRecordsSurvivesAPanicInAHook(t *testing.T) {
-	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
-		env.Produce(rctest.Topic, 0, "a", "b", "c", "d")
-		c := env.Consumer(rctest.StartAt(0), kgo.WithHooks(atSecondRecord(func() { panic("a bug") })))
-		require.Panics(t, func() { c.Records(t.Context())(func(*kgo.Record, error) bool { return true }) })
-		require.Equal(t, []int64{2, 3}, rctest.ReadOffsets(t, c, 2))
-	})
+// decrypter is a hook for each record.
+type decrypter func(*kgo.Record)
+
+func (h decrypter) OnFetchRecordBuffered(r *kgo.Record) { h(r) }
+
+type panickingDecompressor struct{}
+
+func (panickingDecompressor) Decompress([]byte, kgo.CompressionCodecType) ([]byte, error) {
+	panic("bad ciphertext")
+}
+
+// A deferred call could commit the records that the interrupted poll has taken, and Close would wait for that poll.
+func TestPanicInsideAPollEndsTheProcess(t *testing.T) {
+	const victimVariable = "RCCONSUMER_TEST_VICTIM"
+	hook := kgo.WithHooks(decrypter(func(r *kgo.Record) {
+		if r.Offset == 1 {
+			panic("bad ciphertext")
+		}
+	}))
+	poll := func(c *rcconsumer.Consumer) { c.PollFetches(t.Context()) }
+	iterate := func(c *rcconsumer.Consumer) {
+		c.Records(t.Context())(func(*kgo.Record, error) bool { return true })
+	}
+	for name, test := range map[string]struct {
+		opt   kgo.Opt
+		read  func(*rcconsumer.Consumer)
+		frame string
+	}{
+		"hook":         {hook, poll, "OnFetchRecordBuffered"},
+		"hook_in_loop": {hook, iterate, "OnFetchRecordBuffered"},
+		"decompressor": {kgo.WithDecompressor(panickingDecompressor{}), poll, "panickingDecompressor.Decompress"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			if os.Getenv(victimVariable) != "" {
+				rctest.WithEnv(t, 1, 1, func(_ *testing.T, env *rctest.Env) {
+					env.Stub(0, batchtest.Data(0, 3).Codec(batchtest.Snappy))
+					defer os.Exit(0) // stands for the application's deferred calls
+					test.read(env.Consumer(rctest.InGroup(test.opt)...))
+				})
+				return
+			}
+			victim := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^"+t.Name()+"$")
+			victim.Env = append(os.Environ(), victimVariable+"=1")
+			output, err := victim.CombinedOutput()
+			require.Error(t, err, "a deferred call has run")
+			require.Contains(t, string(output), "panic: bad ciphertext")
+			require.Contains(t, string(output), test.frame)
+		})
+	}
+}
+
+func TestSeekDuringAHookKeepsThePollInOrder(t *testing.T) {
+	// A poll that begins inside a batch visits its partition twice.
+	for name, before := range map[string]int{"one visit": 0, "two visits": 1} {
+		t.Run(name, func(t *testing.T) {
+			rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
+				env.Produce(rctest.Topic, 0, "a", "b", "c", "d")
+				var c *rcconsumer.Consumer
+				c = env.Consumer(rctest.StartAt(0), kgo.WithHooks(atSecondRecord(sync.OnceFunc(func() {
+					rctest.Seek(c, 2)
+					env.Sleep(time.Second) // the records after the seek arrive
+				}))))
+				if before > 0 {
+					require.Len(t, c.PollRecords(t.Context(), before).Records(), before)
+				}
+				require.Equal(t, rctest.OffsetRange(int64(before), 3), rctest.Offsets(c.PollFetches(t.Context())))
+				require.Equal(t, []int64{2, 3}, rctest.Offsets(c.PollFetches(t.Context())))
+			})
+		})
+	}
 }
 
 func TestResumeDuringAHookReachesPolls(t *testing.T) {

@@ -13,7 +13,8 @@
 //   - position.go moves the position, and has seeks.
 //   - obstacle.go says whether the partition may be fetched, and why not.
 //   - request.go, response.go, empty.go and parking.go are the fetcher's side; failures.go has its errors.
-//   - buffer.go, decode.go and take.go are the side of polls; visits.go orders partitions for them.
+//   - buffer.go, decode.go and take.go are the side of polls; visits.go orders partitions for them, and panic.go
+//     ends the process at a panic inside one.
 //   - lookup.go, reset.go, reset_job.go and validation.go find and check the fetch offset.
 //   - leader.go, topic_id.go and end_offsets.go apply metadata and end offsets.
 //   - group.go has the assignment, commit.go chooses commits, and origin.go traces a record to its log.

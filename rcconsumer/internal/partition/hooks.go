@@ -40,6 +40,7 @@ func implementing[T kgo.Hook](hooks []kgo.Hook) (found []T) {
 // A hook may change a record in place, as to decrypt it, and an uncompressed record shares its bytes with its batch.
 // If hooks got a record that stays in the buffer, [State.DropDecoded] could have it decoded and changed a second time.
 func (h *RecordHooks) returned(records []*kgo.Record) {
+	defer exitOnPanic()
 	for _, hook := range h.onBuffered {
 		for _, r := range records {
 			hook.OnFetchRecordBuffered(r)

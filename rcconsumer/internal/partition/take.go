@@ -29,6 +29,7 @@ type Visit struct {
 type Taken struct {
 	Fetched kgo.FetchPartition // of all visits in the poll
 	TopicID topicid.ID
+	gen     uint64 // the cursor's generation when the records were taken
 
 	// After the latest visit:
 	More      bool // records or an error remain, and the caller must queue the partition for polls again
@@ -47,6 +48,7 @@ type Cost struct {
 // Take adds buffered records to out, chunk by chunk, or else the error that precedes them. It
 // returns false during another poll's visit, which then reports what remains.
 func (p *State) Take(visit Visit, out *Taken) (cost Cost, ok bool) {
+	defer exitOnPanic()
 	fp := &out.Fetched
 	parts := make([][]*kgo.Record, 0, 8)
 	if len(fp.Records) > 0 {
@@ -64,7 +66,7 @@ func (p *State) Take(visit Visit, out *Taken) (cost Cost, ok bool) {
 	before, head, delivered := p.pos.Next, p.queue.Head(), p.stats.DeliveredBytes
 	cost.Resumed = p.queue.MidChunk()
 
-	parts, cost.ChunkBytes = p.takeChunksLocked(visit, parts, fp)
+	parts, cost.ChunkBytes = p.takeChunksLocked(visit, parts, out)
 
 	p.polling = false
 	out.TopicID = p.topicID.ID()
@@ -85,7 +87,8 @@ func (p *State) Take(visit Visit, out *Taken) (cost Cost, ok bool) {
 }
 
 // takeChunksLocked appends the records of a visit to parts. It also returns the size of the last chunk.
-func (p *State) takeChunksLocked(visit Visit, parts [][]*kgo.Record, fp *kgo.FetchPartition) (_ [][]*kgo.Record, chunkBytes int64) {
+func (p *State) takeChunksLocked(visit Visit, parts [][]*kgo.Record, out *Taken) (_ [][]*kgo.Record, chunkBytes int64) {
+	fp := &out.Fetched
 	limit := visit.Limit
 	maxBytes := p.env.Limits.Get().visitBytes(p.queue.Joined())
 	delivered := p.stats.DeliveredBytes
@@ -99,6 +102,12 @@ func (p *State) takeChunksLocked(visit Visit, parts [][]*kgo.Record, fp *kgo.Fet
 				break
 			}
 		}
+
+		// A seek can come while the lock is released. The records after it would put the poll out of offset order.
+		if len(parts) > 0 && out.gen != p.cursor.Gen() {
+			break
+		}
+		out.gen = p.cursor.Gen()
 
 		cf := p.queue.Head()
 		fp.HighWatermark = cf.HighWatermark
@@ -131,7 +140,7 @@ func (p *State) takeChunksLocked(visit Visit, parts [][]*kgo.Record, fp *kgo.Fet
 // TakeOne is like EndProcessing and then Take, for the next record of the open chunk. It returns
 // nil if that would need a visit.
 func (p *State) TakeOne() *kgo.Record {
-	p.lock() // a deferred unlock would fail if a hook panics
+	p.lock()
 	if p.polling || !p.queue.MidChunk() || p.paused() {
 		p.unlock()
 		return nil
