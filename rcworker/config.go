@@ -141,7 +141,8 @@ type Config struct {
 	// default, Run stops. It requires Retries.
 	OnFailure func(context.Context, *HandlerError) error
 	// ReadOnlyRecords promises that neither the handler nor OnFailure overwrites the bytes of a key, a value or a
-	// header. The worker then saves the copy that it makes before each call, for a retry or a dead letter.
+	// header. Nor may a produce hook, if the handler passes those bytes to Produce. The worker then saves the copy that
+	// it makes before each call, for a retry or a dead letter.
 	ReadOnlyRecords bool
 
 	// DrainTimeout is how long handlers may take to finish a partition at a rebalance or a stop. Their
