@@ -263,15 +263,16 @@ func TestBufferedAndUnbufferedHooksBalance(t *testing.T) {
 	})
 }
 
-// inPlaceDecrypter counts its calls for a record in the first byte of the value.
-type inPlaceDecrypter struct{}
+// decrypter is a hook for each record.
+type decrypter func(*kgo.Record)
 
-func (inPlaceDecrypter) OnFetchRecordBuffered(r *kgo.Record) { r.Value[0]++ }
+func (h decrypter) OnFetchRecordBuffered(r *kgo.Record) { h(r) }
 
 // The decoded records of all paused partitions exceed the buffer, so their batches are decoded several times.
 // Uncompressed records share their bytes with those batches.
 func TestHookChangesEachRecordOnceBesidePauses(t *testing.T) {
 	const partitions, records = 16, 2000
+	inPlace := decrypter(func(r *kgo.Record) { r.Value[0]++ }) // the byte counts the calls for its record
 	for _, codec := range []batchtest.Codec{batchtest.None, batchtest.Snappy} {
 		t.Run(codec.String(), func(t *testing.T) {
 			rctest.InBothModes(t, func(t *testing.T, mode kgo.Opt) {
@@ -280,7 +281,7 @@ func TestHookChangesEachRecordOnceBesidePauses(t *testing.T) {
 						env.Stub(p, rctest.BatchesOf(1, records, 1, codec)...)
 					}
 					var reads batchReads
-					c := env.Consumer(mode, rctest.FirstPartitions(partitions), rcconsumer.BufferBytes(2*rctest.MiB), kgo.WithHooks(inPlaceDecrypter{}, &reads))
+					c := env.Consumer(mode, rctest.FirstPartitions(partitions), rcconsumer.BufferBytes(2*rctest.MiB), kgo.WithHooks(inPlace, &reads))
 					timesDecrypted := map[byte]int{}
 					for left := partitions * records; left > 0; {
 						if paused := c.PauseFetchPartitions(nil); len(paused[rctest.Topic]) == partitions {

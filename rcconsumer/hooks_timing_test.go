@@ -27,11 +27,6 @@ func (h atSecondRecord) OnFetchRecordUnbuffered(r *kgo.Record, polled bool) {
 	}
 }
 
-// decrypter is a hook for each record.
-type decrypter func(*kgo.Record)
-
-func (h decrypter) OnFetchRecordBuffered(r *kgo.Record) { h(r) }
-
 type panickingDecompressor struct{}
 
 func (panickingDecompressor) Decompress([]byte, kgo.CompressionCodecType) ([]byte, error) {

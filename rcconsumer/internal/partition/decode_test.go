@@ -17,8 +17,8 @@ import (
 
 // hookLog has kgo's hooks for records and batches.
 type hookLog struct {
-	buffered, polled []int64
-	batches          int
+	buffered, polled, discarded []int64
+	batches                     int
 	// onBatch runs once, in the first hook for a chunk, unless it is nil.
 	onBatch func()
 }
@@ -41,6 +41,8 @@ func (h *hookLog) OnFetchRecordBuffered(r *kgo.Record) { h.buffered = append(h.b
 func (h *hookLog) OnFetchRecordUnbuffered(r *kgo.Record, polled bool) {
 	if polled {
 		h.polled = append(h.polled, r.Offset)
+	} else {
+		h.discarded = append(h.discarded, r.Offset)
 	}
 }
 
@@ -56,6 +58,7 @@ func TestHooksGetNoDroppedRecord(t *testing.T) {
 			drop(f.p)
 			require.Equal(t, []int64{0}, h.buffered)
 			require.Equal(t, []int64{0}, h.polled)
+			require.Empty(t, h.discarded)
 			require.Equal(t, 1, h.batches)
 		})
 	}
