@@ -2,6 +2,7 @@ package rcconsumer
 
 import (
 	"maps"
+	"slices"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 )
@@ -13,9 +14,9 @@ import (
 // kgo.ConsumeExcludeTopics would not do. It delays new topics, and a static member keeps its predecessor's pattern.
 
 // hides reports whether a topic is one of Kafka's own, which no pattern selects.
-func (c *config) hides(topic string) bool {
-	return c.regex && (topic == "__consumer_offsets" || topic == "__transaction_state" || topic == "__share_group_state")
-}
+func (c *config) hides(topic string) bool { return c.regex && slices.Contains(internalTopics, topic) }
+
+var internalTopics = []string{"__consumer_offsets", "__transaction_state", "__share_group_state", "__mirror_state"}
 
 // withoutHidden returns a copy, because the map belongs to kgo.
 func withoutHidden[V []int32 | map[int32]kgo.Offset](cfg *config, topics map[string]V) map[string]V {

@@ -16,6 +16,18 @@ import (
 	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
 
+// kfake does not flag these topics as internal, just as an assignment of KIP-848 does not.
+func TestPatternHidesEachInternalTopic(t *testing.T) {
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
+		for _, internal := range []string{"__share_group_state", "__mirror_state"} {
+			require.NoError(t, env.CreateTopic(internal, 1, nil))
+			env.Produce(internal, 0, "internal")
+		}
+		c := env.JoinedConsumer(kgo.ServerSideBalancer(), kgo.ConsumeRegex(), kgo.ConsumeTopics(".*"))
+		require.Equal(t, []string{rctest.Topic}, slices.Collect(maps.Keys(c.Positions())))
+	})
+}
+
 func TestRealPatternReadsNoInternalTopic(t *testing.T) {
 	t.Parallel()
 	cluster := kafkatest.Real(t, kafkatest.Config{})
