@@ -102,8 +102,24 @@ func (f Finding) Discarded(flags ...string) (records, save string) {
 	}
 	file := escape.Shell(fmt.Sprintf("committed-%s-%d-%d.json", f.Topic, f.Partition, first))
 
-	records = fmt.Sprintf("the committed records in offsets %d to %d", first, last)
+	records = fmt.Sprintf("the committed records in offsets %d to %d (%s)", first, last, f.Proof.whoNeedsACopy())
 	consume := commandLine("rcc consume", []string{f.Name()}, append(read, connection...))
 	// A second run must not replace the only copy with what compaction has left. A failed read must fail the command.
 	return records, "(set -o noclobber -o pipefail; " + consume + " | " + filter + " > " + file + ")"
 }
+
+// whoNeedsACopy says which consumers lose the discardable records. Other clients apply an abort marker to all parts. This
+// library takes it for the marker of the last part only, and follows the history for the earlier ones.
+func (p Proof) whoNeedsACopy() string {
+	const twice = "this library still delivers %s, and would get them twice"
+	switch last := p[len(p)-1]; {
+	case !last.committed():
+		return "a copy is only for other clients; " + fmt.Sprintf(twice, "them")
+	case p.OutlivesAbort():
+		return fmt.Sprintf("from offset %d on, a copy is for every consumer; "+twice, last.First, "the earlier ones")
+	}
+	return "a copy is for every consumer"
+}
+
+// OutlivesAbort reports whether this library delivers some of the records even after an abort marker.
+func (p Proof) OutlivesAbort() bool { return len(p) > 0 && p[:len(p)-1].hasCommit() }
