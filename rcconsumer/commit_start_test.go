@@ -28,6 +28,9 @@ func TestWhichStartOffsetsAreCommitted(t *testing.T) {
 		"the end":             {[]kgo.Opt{startAtEnd}, 3},
 		"before the end":      {[]kgo.Opt{kgo.ConsumeStartOffset(kgo.NewOffset().AtEnd().Relative(-1))}, 2},
 		"a lookback":          {[]kgo.Opt{kgo.ConsumeStartOffset(kgo.LookbackOffset(time.Hour))}, 0},
+		"a time":              {[]kgo.Opt{kgo.ConsumeStartOffset(kgo.NewOffset().AfterMilli(1))}, 0},
+		"after the log start": {[]kgo.Opt{kgo.ConsumeStartOffset(kgo.NewOffset().AtStart().Relative(1))}, 1},
+		"a time, manual":      {[]kgo.Opt{kgo.ConsumeStartOffset(kgo.NewOffset().AfterMilli(1)), rctest.ManualCommit}, -1},
 		"greedy":              {[]kgo.Opt{startAtEnd, kgo.GreedyAutoCommit()}, 3},
 		"manual, turned on":   {[]kgo.Opt{startAtEnd, rctest.ManualCommit, rcconsumer.CommitStartOffset(true)}, 3},
 		"the log start":       {nil, -1},
@@ -100,6 +103,29 @@ func TestTheNextOwnerContinuesFromAStartAtTheEnd(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestRealRestartThatTakesItsStartFromTheClockSkipsNothing(t *testing.T) {
+	t.Parallel()
+	kafkatest.EachVirtual(t, kafkatest.Config{}, func(t *testing.T, cluster *kafkatest.Cluster) {
+		topic := cluster.Topic(t, kafkatest.TopicConfig{})
+		const firstRun, secondRun = 1000, 3000
+		start := func(now int64) *rcconsumer.Consumer {
+			return consumerOf(t, cluster, kgo.ConsumerGroup(topic), kgo.ConsumeTopics(topic), kgo.ConsumeStartOffset(kgo.NewOffset().AfterMilli(now)))
+		}
+		write := func(value string, at int64) {
+			batch := kafkatest.Values(value)
+			batch.Timestamp = at
+			cluster.Produce(t, topic, 0, batch)
+		}
+		write("before", firstRun-1)
+		first := start(firstRun)
+		awaitReady(t, first)
+		first.Close()
+		write("between", secondRun-1)
+		write("after", secondRun)
+		require.Equal(t, "between", string(start(secondRun).PollRecords(t.Context(), 1).Records()[0].Value))
+	})
 }
 
 func TestAFailedCommitOfTheStartIsRetried(t *testing.T) {

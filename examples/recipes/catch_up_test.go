@@ -66,6 +66,16 @@ func TestRecipeCatchesUpWithEveryKindOfEnd(t *testing.T) {
 	})
 }
 
+func TestRecipeCatchesUpFromATime(t *testing.T) {
+	withFixture(t, 1, func(t *testing.T, f *fixture) {
+		f.produce(0, "abc")
+		later := kgo.ConsumeStartOffset(kgo.NewOffset().AfterMilli(time.Now().Add(time.Second).UnixMilli()))
+		handled, err := runScheduledJob(t, f.Cluster, rcworker.Config{Handle: failAt("a")}, topic, group, later)
+		require.NoError(t, err)
+		require.Zero(t, handled)
+	})
+}
+
 func TestRecipeSucceedsOnlyIfCaughtUp(t *testing.T) {
 	refuse := func(key kmsg.Key, err *kerr.Error) func(*fixture, *rcworker.Config) {
 		return func(f *fixture, _ *rcworker.Config) {

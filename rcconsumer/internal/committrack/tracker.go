@@ -23,7 +23,7 @@ type Tracker struct {
 	// skipped is set from a Skip until the next returned record or move.
 	skipped bool
 
-	// movingStart is a start offset that the partition's next owner would resolve to a later one.
+	// movingStart is a start offset that the partition's next owner could resolve to a later one.
 	// It is NoOffset unless set by SetMovingStart, and after any move.
 	movingStart kgo.EpochOffset
 
@@ -84,8 +84,8 @@ func (t *Tracker) Start(at kgo.EpochOffset) {
 	t.skipped = false
 }
 
-// SetMovingStart records that the offset just passed to Start was resolved from the end of the
-// log or from the clock.
+// SetMovingStart records that the offset just passed to Start was looked up, so that a later lookup could give
+// a higher one.
 func (t *Tracker) SetMovingStart() { t.movingStart = t.returned }
 
 // UncommittedStart returns the moving start, as long as the group has no commit.
