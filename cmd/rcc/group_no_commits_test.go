@@ -37,6 +37,7 @@ func TestGroupWithoutAutoCommitSendsNoCommit(t *testing.T) {
 		second.interrupt(t)
 		first.interrupt(t)
 		require.Equal(t, byService, commits.Hits())
+		require.NotContains(t, first.errs.String(), "marks")
 		require.Equal(t, []string{"new"}, g.read("-e stable"))
 	})
 }
