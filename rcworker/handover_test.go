@@ -84,6 +84,7 @@ func TestOutputsOfALostPartitionHoldUpNoJob(t *testing.T) {
 	withFixture(t, 1, func(t *testing.T, f *fixture) {
 		p := newBacklogPipeline(t, f.Cluster, 3000)
 		p.outputBytes = 1000
+		p.cfg.Concurrency = 1 // if the first call were overtaken, the outputs behind it would get room of their own
 		outage := f.Fake().Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.Produce}, Topic: p.output, Err: kerr.NotEnoughReplicas, Count: -1})
 		defer outage.Remove()
 		m := p.start()
