@@ -27,7 +27,7 @@ func (w *Worker) holdForErasureLocked(p *tracker.Partition, metadata string, _ i
 // assignment's first record, so the consumer checks its ownership and its log, and later commits can follow a rewind.
 func (w *Worker) scheduleErasureLocked(p *tracker.Partition, first *kgo.Record) {
 	if before, held := w.erasures[p]; held && before == nil {
-		w.erasures[p] = &kgo.Record{Topic: first.Topic, Partition: first.Partition, Offset: first.Offset - 1, LeaderEpoch: first.LeaderEpoch}
+		w.erasures[p] = &kgo.Record{Topic: first.Topic, Partition: p.Key().Partition, Offset: first.Offset - 1, LeaderEpoch: first.LeaderEpoch}
 		signal(w.erasureDue)
 	}
 }
