@@ -42,26 +42,27 @@ func (w *Worker) Health() rcconsumer.Health {
 	return h
 }
 
-// clientHealth adds a transaction that does not commit. The consumer cannot see that outputs wait for a broker.
+// clientHealth adds the outputs that hold up the commits. The consumer cannot see that outputs wait for a broker.
 func (w *Worker) clientHealth() rcconsumer.Health {
 	h := w.consumer.Health()
-	if w.transactor == nil || !h.Live {
-		return h
-	}
 	w.mu.Lock()
-	since := w.transactor.writingSince
+	since, summary, advise := w.gate.waitingSince(), "inputs are not committed", w.undeliveredText
+	if w.transactor != nil {
+		since = w.transactor.writingSince
+		summary = "outputs are not committed"
+		advise = w.transactor.pending.advice
+	}
 	w.mu.Unlock()
 	age := time.Since(since)
-	if since.IsZero() || age < problemDelay {
+	if !h.Live || since.IsZero() || age < problemDelay {
 		return h
 	}
-	advice := w.transactor.pending.advice()
 	if i := indexOfCause(h, rcconsumer.CauseCommit); i >= 0 {
-		h.Details[i].Text += "; " + advice
+		h.Details[i].Text += "; " + advise()
 		h.Reasons[i] = h.Details[i].Text
 		return h
 	}
-	text := fmt.Sprintf("outputs are not committed; %s; since %s", advice, since.UTC().Format(time.RFC3339))
+	text := fmt.Sprintf("%s; %s; since %s", summary, advise(), since.UTC().Format(time.RFC3339))
 	h.Details = append(h.Details, rcconsumer.Reason{Cause: rcconsumer.CauseCommit, Since: since, Age: age, Count: 1, Text: text})
 	h.Reasons = append(h.Reasons, text)
 	return h

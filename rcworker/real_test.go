@@ -67,7 +67,10 @@ func runChild() bool {
 			return handle(ctx, r)
 		}
 	}
-	if len(args) > 4 {
+	var w *rcworker.Worker
+	if len(args) > 4 && args[4] == withoutWaiting {
+		cfg.Handle = produceTo(args[3], &w)
+	} else if len(args) > 4 {
 		cfg = rcworker.Config{Transform: transformTo(args[3]), Concurrency: 32}
 		opts = append(opts, kgo.TransactionalID(args[4]), kgo.TransactionTimeout(realTransactionTimeout))
 	}

@@ -24,6 +24,12 @@ import (
 // realTransactionTimeout is below the session timeout, so a member that has lost its session has passed both.
 const realTransactionTimeout = 5 * time.Second
 
+// shortSessions gives KIP-848 groups the timeouts that the children set for classic ones.
+var shortSessions = map[string]string{
+	"group.consumer.min.session.timeout.ms": "6000", "group.consumer.session.timeout.ms": "6000",
+	"group.consumer.min.heartbeat.interval.ms": "500", "group.consumer.heartbeat.interval.ms": "500",
+}
+
 // transformTo returns a transform whose output has the input's partition and offset as its key.
 func transformTo(output string) transform {
 	return func(ctx context.Context, r *kgo.Record) ([]*kgo.Record, error) {
@@ -68,10 +74,7 @@ func TestRealTransformsAreKilledFrozenAndStopped(t *testing.T) {
 	for protocol, name := range []string{"eager", "cooperative", "KIP-848"} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			c := kafkatest.Real(t, kafkatest.Config{Tools: true, Settings: map[string]string{
-				"group.consumer.min.session.timeout.ms": "6000", "group.consumer.session.timeout.ms": "6000",
-				"group.consumer.min.heartbeat.interval.ms": "500", "group.consumer.heartbeat.interval.ms": "500",
-			}})
+			c := kafkatest.Real(t, kafkatest.Config{Tools: true, Settings: shortSessions})
 			s := &service{Cluster: c, t: t, topic: c.Topic(t, kafkatest.TopicConfig{Partitions: realPartitions}), protocol: protocol}
 			p := &pipeline{s, c.Topic(t, kafkatest.TopicConfig{Partitions: 1})}
 			load := c.StartLoad(t, kafkatest.LoadConfig{Topic: s.topic, Partitions: realPartitions, Transactional: 3, Seed: seed})
