@@ -73,7 +73,7 @@ func TestArchitectureNamesOnlyExistingFilesAndSymbols(t *testing.T) {
 	t.Parallel()
 	var files []string
 	identifiers := make(map[string]bool)
-	for _, dir := range []string{".", "../abortset", "../internal/broker", "../internal/markerwait", "../internal/pass", "../rcpostgres", "../rcworker"} {
+	for _, dir := range []string{".", "../abortset", "../internal/broker", "../internal/markerwait", "../internal/pass", "../internal/produced", "../rcpostgres", "../rcworker"} {
 		require.NoError(t, filepath.WalkDir(dir, func(path string, _ fs.DirEntry, err error) error {
 			if err != nil || filepath.Ext(path) != ".go" {
 				return err

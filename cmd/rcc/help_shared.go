@@ -30,9 +30,9 @@ Several transactions that hang as one:
   rcc refuses a commit if any of them has provably aborted, and an abort if any
   has provably committed. If both have happened, only
   "rcc txn abort --discard-committed" ends them. rcc prints the command that
-  saves the committed records, and says whom a copy of them is for. Other clients
-  lose them all. This library loses only those of the last transaction, so it
-  would get the earlier ones twice if you produced them again.`
+  saves the committed records, and says whom a copy of them is for. Other
+  clients lose them all. This library loses only those of the last transaction,
+  so it would get the earlier ones twice if you produced them again.`
 
 const inspectingHelp = `explain, count and timeline read a topic, or a DIR: a partition directory or one
 .log file, which needs no broker. If an argument could be both and brokers are
