@@ -4,7 +4,6 @@ package rcpostgres
 
 import (
 	"context"
-	"database/sql"
 	"fmt"
 	"net"
 	"strings"
@@ -313,7 +312,7 @@ func TestSlowLoginSparesWorkingConnections(t *testing.T) {
 		working.Release()
 		timeOut()
 	}))
-	_, err = d.begin(ctx, sql.LevelDefault, "")
+	_, err = d.begin(ctx, txScript{})
 	require.ErrorIs(t, err, context.Canceled)
 	require.EqualValues(t, 1, d.pool.Stat().IdleConns())
 }
