@@ -82,6 +82,20 @@ func TestRealReturnStopsUntilAChoice(t *testing.T) {
 	}
 }
 
+// A script seeds the row from a commit, and the other consumer then goes on.
+func TestRealSeededRowOverrulesNoCommit(t *testing.T) {
+	t.Parallel()
+	b := newBank(t)
+	b.db.Exec("DROP TABLE kafka_offsets; " + Schema)
+	b.db.Exec(fmt.Sprintf("INSERT INTO kafka_offsets (group_id, topic, partition, next_offset) VALUES ('%s', '%[1]s', 0, 10)", b.topic))
+	b.kafka.Produce(t, b.topic, 0, b.batch(50, false))
+	b.commitAsOther(0, 50)
+	r := b.runGroup(t, service{apply: applyPayments}, b.topic)
+	servicetest.Await(t, "the stop", func() bool { return !r.Health().Live || r.Stats().Handled > 0 })
+	require.ErrorIs(t, r.stop(), ErrOtherConsumer)
+	require.Empty(t, r.rows())
+}
+
 // The sink cannot write, which is why it is rolled back.
 func TestRealChoiceExcusesNoLaterRollback(t *testing.T) {
 	b := afterTenRecords(t)
