@@ -44,6 +44,18 @@ func TestRealGroupWithCommitsIsRefusedUntilAChoice(t *testing.T) {
 	}
 }
 
+func TestRealGroupAtOffsetZeroNeedsNoChoice(t *testing.T) {
+	t.Parallel()
+	b := newBank(t)
+	b.commitAsOther(0, 0)
+	b.commitAsOther(1, 0)
+	b.payPlain(1, 5)
+	b.payPlain(2, 5) // without a commit
+	r := b.runGroup(t, service{settings: []string{fromEnd}, apply: applyPayments}, b.topic)
+	require.NoError(t, r.result())
+	b.awaitRows()
+}
+
 func TestRealStartOffsetAppliesOnlyToANewGroup(t *testing.T) {
 	eachDriver(t, func(t *testing.T, b *bank, driver string) {
 		b.kafka.Produce(t, b.topic, 1, b.batch(5, false))
