@@ -11,6 +11,7 @@ package kgovalue
 import (
 	"fmt"
 	"reflect"
+	"slices"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 )
@@ -92,6 +93,15 @@ func Software(cl Client) (name, version string) {
 		version, _ = values[1].(string)
 	}
 	return name, version
+}
+
+// HasFetchRecordHook reports whether a hook gets the records that a poll returns, and so can change them.
+func HasFetchRecordHook(cl Source) bool {
+	return slices.ContainsFunc(WithHooks.Of(cl), func(h kgo.Hook) bool {
+		_, buffered := h.(kgo.HookFetchRecordBuffered)
+		_, unbuffered := h.(kgo.HookFetchRecordUnbuffered)
+		return buffered || unbuffered
+	})
 }
 
 // IsNoReset detects the private flag that kgo.NoResetOffset and Offset.AtCommitted set. kgo also sets it on its
