@@ -47,7 +47,7 @@ func TestDrainStartsAHeldJobAtOnce(t *testing.T) {
 		w.tracker.HoldAll(true)
 		require.False(t, w.tracker.Runnable())
 
-		require.NoError(t, w.drainLocked(w.tracker.Partitions(), 0))
+		require.NoError(t, w.drainLocked(w.tracker.Partitions(), atRevocation))
 		require.Zero(t, w.now())
 	})
 }

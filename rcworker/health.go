@@ -46,7 +46,7 @@ func (w *Worker) Health() rcconsumer.Health {
 func (w *Worker) clientHealth() rcconsumer.Health {
 	h := w.consumer.Health()
 	w.mu.Lock()
-	since, summary, advise := w.gate.waitingSince(), "inputs are not committed", w.undeliveredText
+	since, summary, advise := w.marksWaitSinceLocked(), "inputs are not committed", w.undeliveredText
 	if w.transactor != nil {
 		since = w.transactor.writingSince
 		summary = "outputs are not committed"

@@ -20,7 +20,7 @@ type logger struct {
 	slog *slog.Logger
 	kgo  kgo.Logger
 
-	retries, deadLetters, pollErrors, laterFailures, aborts frequentWarning
+	retries, deadLetters, pollErrors, laterFailures, aborts, unsent frequentWarning
 }
 
 func newLogger(opts *rcconsumer.Options) *logger {
@@ -33,6 +33,7 @@ func newLogger(opts *rcconsumer.Options) *logger {
 	l.pollErrors = frequentWarning{log: l, msg: "the consumer continues after an error"}
 	l.laterFailures = frequentWarning{log: l, msg: "another failure during the stop"}
 	l.aborts = frequentWarning{log: l, msg: "a transaction has failed; its outputs are written again"}
+	l.unsent = frequentWarning{log: l, msg: "a record that was produced during or after the stop is lost; use ProduceSync there"}
 	return l
 }
 
@@ -51,7 +52,7 @@ func (l *logger) warnContext(ctx context.Context, msg string, keyvals ...any) {
 
 // flush ends a reportInterval.
 func (l *logger) flush() {
-	for _, f := range []*frequentWarning{&l.retries, &l.deadLetters, &l.pollErrors, &l.laterFailures, &l.aborts} {
+	for _, f := range []*frequentWarning{&l.retries, &l.deadLetters, &l.pollErrors, &l.laterFailures, &l.aborts, &l.unsent} {
 		f.flush()
 	}
 }

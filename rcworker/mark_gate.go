@@ -119,9 +119,9 @@ func (g *markGate) holdsAny(partitions []*tracker.Partition) bool {
 	return g.waiting != nil && slices.ContainsFunc(g.waiting.marks, func(m partitionMark) bool { return slices.Contains(partitions, m.partition) })
 }
 
-// waitingSince returns the zero time if no set waits.
-func (g *markGate) waitingSince() time.Time {
-	if g.waiting == nil {
+// waitingSince returns the zero time if no mark waits, in the gate or before it. The set of a drain may have none.
+func (g *markGate) waitingSince(moreMarks bool) time.Time {
+	if g.waiting == nil || len(g.waiting.marks) == 0 && !moreMarks {
 		return time.Time{}
 	}
 	return g.waiting.since

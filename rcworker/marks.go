@@ -77,11 +77,10 @@ func (w *Worker) onProduceSettled() {
 
 // awaitOutputsLocked marks drained partitions, and waits for the records that they may have produced. The removal of
 // a partition would drop its mark. It would also end the context of such a record, and so fail those of other partitions.
-func (w *Worker) awaitOutputsLocked(partitions []*tracker.Partition, timeout time.Duration) error {
+func (w *Worker) awaitOutputsLocked(partitions []*tracker.Partition, kind drainKind, timeout time.Duration) error {
 	last := w.gate.nextSet()
 	// The rebalance of idle partitions must not wait for a topic that is down, because the whole group waits too.
-	// A stop waits for all records, because it closes the producer.
-	mayHaveOutputs := w.stopping || w.gate.holdsAny(partitions) || slices.ContainsFunc(partitions, (*tracker.Partition).HasUnmarkedWork)
+	mayHaveOutputs := kind.closesProducer || w.gate.holdsAny(partitions) || slices.ContainsFunc(partitions, (*tracker.Partition).HasUnmarkedWork)
 	done := func() bool {
 		w.markLocked()
 		return w.gate.isShut() || w.gate.hasPassed(last)
@@ -101,6 +100,9 @@ func (w *Worker) awaitOutputsLocked(partitions []*tracker.Partition, timeout tim
 	return fmt.Errorf("%w (%v): the latest inputs may be repeated, because %s", ErrDrainTimeout, w.cfg.DrainTimeout, w.undeliveredText())
 }
 
+// marksWaitSinceLocked returns the zero time unless finished inputs wait for produced records.
+func (w *Worker) marksWaitSinceLocked() time.Time { return w.gate.waitingSince(w.tracker.HasMarks()) }
+
 // undeliveredText says why marks wait.
 func (w *Worker) undeliveredText() string {
 	topics := w.ledger.AwaitedTopics()
@@ -110,15 +112,26 @@ func (w *Worker) undeliveredText() string {
 	return "records for topic " + listFirst(topics) + " are not delivered yet; records that no commit should wait for need a client of their own"
 }
 
+// cancelCalls ends the context of a partition's calls, and so that of their buffered records.
+func (w *Worker) cancelCalls(pc partitionContext, cause error) {
+	w.ledger.Cancelling(cause)
+	pc.cancel(cause)
+}
+
 func (w *Worker) onProduceFailure(f produced.Failure) {
 	byWorker := errors.Is(f.Cause, ErrDrainTimeout) || errors.Is(f.Cause, ErrPartitionLost) || errors.Is(f.Cause, errHandedOver)
 	ofGivenUpCall := byWorker && !f.ForAnother
+	if f.Unseen && errors.Is(f.Err, kgo.ErrClientClosed) {
+		w.log.unsent.warn("topic", f.Topic)
+	}
 
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	switch {
 	case w.gate.isShut():
-	case errors.Is(f.Err, kgo.ErrClientClosed): // no commit can follow
+	case errors.Is(f.Err, kgo.ErrClientClosed):
+		// The record is from after the last drain, so no commit has relied on it. A goroutine that produces all the time
+		// must not fail every stop.
 		w.gate.close()
 	case ofGivenUpCall && !w.cfg.MixPartitions:
 		// The input belongs to a partition whose context has ended. Its handler may have returned nil all the same.
