@@ -2,6 +2,7 @@ package bench
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"flag"
 	"fmt"
@@ -25,11 +26,14 @@ import (
 
 var control = flag.String("control", "", "a checkout of another commit, which the benchmarks of markers and interfaces measure too")
 
+var profiles = flag.String("profiles", "", "a directory for the CPU profile of each client's last run, in those benchmarks")
+
 // timedClient is a way to read a topic. kgo is the first of each list.
 type timedClient struct {
 	name    string
 	program string
 	kind    string // the value of clients/timed's -client, or "rcc"
+	poll    int    // the limit of its polls, or 0
 }
 
 // timedClients returns kgo and the given kinds, each followed by the control's.
@@ -51,11 +55,20 @@ func timedClients(b *testing.B, kinds ...string) []timedClient {
 		return program
 	}
 
-	clients := []timedClient{{"kgo", build("..", "kgo"), "kgo"}}
+	programs := make(map[string]string) // one serves all kinds of clients/timed
+	clientOf := func(name, root, kind string) timedClient {
+		key := fmt.Sprint(root, kind == "rcc")
+		if programs[key] == "" {
+			programs[key] = build(root, kind)
+		}
+		return timedClient{name: name, program: programs[key], kind: kind}
+	}
+
+	clients := []timedClient{clientOf("kgo", "..", "kgo")}
 	for _, kind := range kinds {
-		clients = append(clients, timedClient{kind, build("..", kind), kind})
+		clients = append(clients, clientOf(kind, "..", kind))
 		if *control != "" && kind != "required" && kind != "512MiB" {
-			clients = append(clients, timedClient{"control-" + kind, build(*control, kind), kind})
+			clients = append(clients, clientOf("control-"+kind, *control, kind))
 		}
 	}
 	return clients
@@ -70,10 +83,25 @@ type timedRead struct {
 	heapMiB                 int // not for rcc
 	partitions              int32
 	tails                   bool
+	warmUp                  int // see clients/timed
 }
 
 // measures has a value for each unit.
 type measures map[string]float64
+
+func (c timedClient) command(b *testing.B, r timedRead) *exec.Cmd {
+	if c.kind == "rcc" {
+		return exec.CommandContext(b.Context(), c.program, "consume", r.topic, "-b", r.broker, "-q", "-n", strconv.Itoa(r.records), "-f", `%p\n`)
+	}
+	args := []string{
+		"-client", c.kind, "-broker", r.broker, "-topic", r.topic, "-id", cmp.Or(r.clientID, kafkatest.Name(b)), fmt.Sprint("-records=", r.records),
+		fmt.Sprint("-ages=", r.tails), fmt.Sprint("-partitions=", r.partitions), fmt.Sprint("-heap=", r.heapMiB), fmt.Sprint("-poll=", c.poll), fmt.Sprint("-warm-up=", r.warmUp),
+	}
+	if *profiles != "" {
+		args = append(args, "-cpuprofile", filepath.Join(*profiles, c.name+".pprof"))
+	}
+	return exec.CommandContext(b.Context(), c.program, args...)
+}
 
 // read may be called concurrently.
 func (c timedClient) read(b *testing.B, r timedRead) measures {
@@ -88,16 +116,7 @@ func (c timedClient) read(b *testing.B, r timedRead) measures {
 		proxy.LimitBandwidth(r.bandwidth)
 		r.broker = proxy.Addr()
 	}
-	if r.clientID == "" {
-		r.clientID = kafkatest.Name(b)
-	}
-
-	args := []string{"-client", c.kind, "-broker", r.broker, "-topic", r.topic, "-id", r.clientID, "-records", strconv.Itoa(r.records), fmt.Sprint("-ages=", r.tails)}
-	args = append(args, fmt.Sprint("-partitions=", r.partitions), fmt.Sprint("-heap=", r.heapMiB))
-	if c.kind == "rcc" {
-		args = []string{"consume", r.topic, "-b", r.broker, "-q", "-n", strconv.Itoa(r.records), "-f", `%p\n`}
-	}
-	cmd := exec.CommandContext(b.Context(), c.program, args...)
+	cmd := c.command(b, r)
 	cmd.Stderr = os.Stderr
 	began := time.Now()
 	output, err := cmd.Output()

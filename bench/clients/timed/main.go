@@ -7,10 +7,12 @@ import (
 	"encoding/json"
 	"errors"
 	"flag"
+	"fmt"
 	"log"
 	"net"
 	"os"
 	"runtime"
+	"runtime/pprof"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -29,8 +31,10 @@ import (
 // meter counts the traffic and the records of a client.
 type meter struct {
 	received, fetches atomic.Int64
-	records           int
+	records, wanted   int
 	partitions        int // for the client "readers"
+	pollSize          int // 0 for no limit
+	warmUp            int // the records after which a line is printed, or 0
 	tails             bool
 	ages              []time.Duration // only while tailing
 }
@@ -62,22 +66,43 @@ func (m *meter) dial(ctx context.Context, network, address string) (net.Conn, er
 
 func (m *meter) add(written time.Time) {
 	m.records++
+	m.announce(m.records)
 	if m.tails {
 		m.ages = append(m.ages, time.Since(written))
 	}
 }
 
+// announce tells the benchmark when the warm-up has ended and when one record is left, so that it can take the CPU time in between.
+func (m *meter) announce(records int) {
+	if m.warmUp > 0 && (records == m.warmUp || records == m.wanted-1) {
+		fmt.Println(records)
+	}
+}
+
 type poller interface {
-	PollFetches(context.Context) kgo.Fetches
+	PollRecords(context.Context, int) kgo.Fetches
 }
 
 func (m *meter) poll(client poller, records int) (err error) {
 	for m.records < records && err == nil {
-		fetches := client.PollFetches(context.Background())
+		fetches := client.PollRecords(context.Background(), m.pollSize)
 		fetches.EachRecord(func(r *kgo.Record) { m.add(r.Timestamp) })
 		err = fetches.Err()
 	}
 	return err
+}
+
+func (m *meter) iterate(c *rcconsumer.Consumer, records int) error {
+	for r, err := range c.Records(context.Background()) {
+		if err != nil {
+			return err
+		}
+		m.add(r.Timestamp)
+		if m.records == records {
+			break
+		}
+	}
+	return nil
 }
 
 // readEach has a reader for each partition. All partitions have the same number of records.
@@ -99,17 +124,26 @@ func (m *meter) readEach(config kafka.ReaderConfig, opts []kgo.Opt, records int)
 	return errors.Join(errs...)
 }
 
-// work runs a worker with a handler that takes no time.
-func (m *meter) work(opts []kgo.Opt, records int) error {
+// slowCalls is the distance between the calls of a slow handler that sleep. A sleep in each would hide the worker's CPU time.
+const slowCalls = 64
+
+// work runs a worker. With one handler, that takes no time. Several are slower than the broker, so the buffer fills.
+func (m *meter) work(cfg rcworker.Config, opts []kgo.Opt, records int) error {
 	ctx, stop := context.WithCancel(context.Background())
 	defer stop()
 	var handled atomic.Int64
-	worker, err := rcworker.New(rcworker.Config{Handle: func(context.Context, *kgo.Record) error {
-		if handled.Add(1) == int64(records) {
+	slow := cfg.Concurrency > 1
+	cfg.Handle = func(context.Context, *kgo.Record) error {
+		n := int(handled.Add(1))
+		m.announce(n)
+		if n == records {
 			stop()
+		} else if slow && n%slowCalls == 0 {
+			time.Sleep(time.Millisecond)
 		}
 		return nil
-	}}, opts...)
+	}
+	worker, err := rcworker.New(cfg, opts...)
 	if err != nil {
 		return err
 	}
@@ -140,7 +174,11 @@ func (m *meter) read(client, broker, topic, clientID string, records int) error 
 	case "readers":
 		return m.readEach(kafka.ReaderConfig{Brokers: []string{broker}, Topic: topic, MaxBytes: 10e6}, shared, records)
 	case "rcworker":
-		return m.work(append(opts, kgo.ConsumerGroup(clientID)), records)
+		return m.work(rcworker.Config{}, append(opts, kgo.ConsumerGroup(clientID)), records)
+	case "slowworker":
+		return m.work(rcworker.Config{Concurrency: 16}, append(opts, kgo.ConsumerGroup(clientID)), records)
+	case "orderedworker": // it pauses each partition after a poll or two
+		return m.work(rcworker.Config{Concurrency: 16, Order: rcworker.ByPartition}, append(opts, kgo.ConsumerGroup(clientID)), records)
 	case "required":
 		opts = append(opts, rcconsumer.RequireMarkers())
 	case "512MiB":
@@ -150,29 +188,45 @@ func (m *meter) read(client, broker, topic, clientID string, records int) error 
 	if err != nil {
 		return err
 	}
+	if client == "records" {
+		return m.iterate(c, records)
+	}
 	return m.poll(c, records)
 }
 
 func main() {
 	var m meter
-	client := flag.String("client", "rc", "kgo, rc, required, 512MiB, rcworker, rckafkago or readers")
+	client := flag.String("client", "rc", "kgo, rc, records, required, 512MiB, rcworker, slowworker, orderedworker, rckafkago or readers")
 	broker := flag.String("broker", "", "a seed address")
 	topic := flag.String("topic", "", "the topic")
 	clientID := flag.String("id", "timed", "the client ID, and any group")
-	records := flag.Int("records", 0, "how many to read")
+	flag.IntVar(&m.wanted, "records", 0, "how many to read")
+	flag.IntVar(&m.pollSize, "poll", 0, "the limit of a poll of kgo or rc")
+	flag.IntVar(&m.warmUp, "warm-up", 0, "print the number of records at this one, and before the last")
+	profile := flag.String("cpuprofile", "", "a file for a CPU profile")
 	flag.IntVar(&m.partitions, "partitions", 1, "of the topic")
 	flag.BoolVar(&m.tails, "ages", false, "report the ages of the records")
 	heap := flag.Int("heap", 0, "MiB of live objects, which make garbage collections rarer")
 	flag.Parse()
 
+	if *profile != "" {
+		file, err := os.Create(*profile)
+		if err != nil {
+			log.Fatal(err)
+		}
+		if err := pprof.StartCPUProfile(file); err != nil {
+			log.Fatal(err)
+		}
+	}
 	ballast := make([]byte, *heap<<20)
 	defer runtime.KeepAlive(ballast)
-	if err := m.read(*client, *broker, *topic, *clientID, *records); err != nil {
+	if err := m.read(*client, *broker, *topic, *clientID, m.wanted); err != nil {
 		log.Fatal(err)
 	}
-	if m.records != *records {
-		log.Fatalf("got %d records, not %d", m.records, *records)
+	if m.records != m.wanted {
+		log.Fatalf("got %d records, not %d", m.records, m.wanted)
 	}
+	pprof.StopCPUProfile()
 	report := map[string]float64{"MB": float64(m.received.Load()) / 1e6, "fetches": float64(m.fetches.Load())}
 	report["peak-RSS"] = float64(usage.PeakKiB(os.Getpid())) * 1024 / 1e6
 	if m.tails {

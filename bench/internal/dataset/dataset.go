@@ -38,12 +38,13 @@ type Shape struct {
 	Tiered       bool // all records are in remote storage only
 	Varied       bool // every second run has values of a hundredth of ValueBytes
 
-	// Producers, if set, interleave transactions of TxnBatches batches in each partition.
+	// A transaction has TxnBatches batches in each partition. Producers, if set, interleave their transactions.
 	// Such a topic is written as segment files, from [Shape.Log].
 	Producers, TxnBatches int
 }
 
-func (s Shape) txnBatches() int { return cmp.Or(s.TxnBatches, TxnBatches) }
+// BatchesPerTxn returns TxnBatches, or its default.
+func (s Shape) BatchesPerTxn() int { return cmp.Or(s.TxnBatches, TxnBatches) }
 
 // Scaled returns the shape with factor times as many records.
 func (s Shape) Scaled(factor float64) Shape {
@@ -60,7 +61,7 @@ func (s Shape) Topic() string {
 func (s Shape) Batches() int {
 	unit := 1
 	if s.Aborted > 0 {
-		unit = 10 * s.txnBatches() // keeps an aborted percentage in tens exact
+		unit = 10 * s.BatchesPerTxn() // keeps an aborted percentage in tens exact
 	}
 	return ((s.Records-1)/(int(s.Partitions)*s.BatchRecords*unit) + 1) * unit
 }
@@ -70,7 +71,7 @@ func (s Shape) Batches() int {
 func (s Shape) Offset(batch int) int64 {
 	markers := 0
 	if s.Aborted > 0 {
-		markers = batch / s.txnBatches()
+		markers = batch / s.BatchesPerTxn()
 	}
 	return int64(batch*s.BatchRecords + markers)
 }
@@ -78,7 +79,7 @@ func (s Shape) Offset(batch int) int64 {
 // Committed reports whether a batch is delivered. Aborts are evenly spaced. The last
 // transaction commits, so a client has to read the whole topic.
 func (s Shape) Committed(batch int) bool {
-	fromEnd := (s.Batches() - 1 - batch) / s.txnBatches()
+	fromEnd := (s.Batches() - 1 - batch) / s.BatchesPerTxn()
 	return (fromEnd+1)*s.Aborted/100 == fromEnd*s.Aborted/100
 }
 

@@ -40,9 +40,9 @@ func (s Shape) Log(partition int32) (log []Entry) {
 				continue
 			}
 			p.first = begun
-			begun += s.txnBatches()
+			begun += s.BatchesPerTxn()
 		}
-		if p.written < s.txnBatches() {
+		if p.written < s.BatchesPerTxn() {
 			log = append(log, Entry{Offset: offset, Batch: p.first + p.written, ProducerID: p.id, Epoch: p.epoch, Sequence: int32(p.written * s.BatchRecords)})
 			p.written++
 			offset += int64(s.BatchRecords)

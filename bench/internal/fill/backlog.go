@@ -56,7 +56,7 @@ func (w *Writer) backlog(ctx context.Context, s dataset.Shape, configs map[strin
 		if txn == nil {
 			err = t.produce(ctx, nil, row(s, pool, batch, nil)...)
 		} else {
-			err = txn.write(ctx, batch, s.Committed(batch), row(s, pool, batch, txn))
+			err = txn.write(ctx, s, batch, row(s, pool, batch, txn))
 		}
 		if err != nil {
 			return err

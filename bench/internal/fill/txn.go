@@ -35,8 +35,8 @@ func newTransactor(ctx context.Context, client *kgo.Client, topic *Topic) (*tran
 }
 
 // write produces a row of batches, and begins or ends a transaction if it is due.
-func (t *transactor) write(ctx context.Context, batch int, commit bool, row []kmsg.ProduceRequestTopicPartition) error {
-	if batch%dataset.TxnBatches == 0 {
+func (t *transactor) write(ctx context.Context, s dataset.Shape, batch int, row []kmsg.ProduceRequestTopicPartition) error {
+	if batch%s.BatchesPerTxn() == 0 {
 		if err := retry(ctx, time.Millisecond, func() error { return t.begin(ctx) }); err != nil {
 			return err
 		}
@@ -44,10 +44,10 @@ func (t *transactor) write(ctx context.Context, batch int, commit bool, row []km
 	if err := t.topic.produce(ctx, &t.topic.Name, row...); err != nil {
 		return err
 	}
-	if (batch+1)%dataset.TxnBatches != 0 {
+	if (batch+1)%s.BatchesPerTxn() != 0 {
 		return nil
 	}
-	req := kmsg.EndTxnRequest{TransactionalID: t.topic.Name, ProducerID: t.producer, ProducerEpoch: t.epoch, Commit: commit}
+	req := kmsg.EndTxnRequest{TransactionalID: t.topic.Name, ProducerID: t.producer, ProducerEpoch: t.epoch, Commit: s.Committed(batch)}
 	resp, err := req.RequestWith(ctx, t.client)
 	if err != nil {
 		return err

@@ -5,9 +5,11 @@ import (
 	"cmp"
 	"fmt"
 	"os"
+	"path/filepath"
 	"runtime"
 	"strconv"
 	"strings"
+	"time"
 )
 
 // Memory counts the work of managing a Go process's memory. It varies less than CPU time.
@@ -55,4 +57,18 @@ func field(file, name string) string {
 		}
 	}
 	return ""
+}
+
+// ProcessCPU returns the CPU time of the threads of a running process, or 0 if it is unknown. It reads schedstat, because stat
+// counts in steps of 10 ms.
+func ProcessCPU(pid int) (total time.Duration) {
+	threads, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/schedstat", pid)) // the pattern is valid
+	for _, path := range threads {
+		var running time.Duration
+		if text, err := os.ReadFile(path); err == nil { // a thread may have ended
+			_, _ = fmt.Sscan(string(text), &running)
+		}
+		total += running
+	}
+	return total
 }
