@@ -13,7 +13,7 @@ import (
 // The consumer holds a partition at a batch whose marker is missing. If that ended the read, the other partitions would
 // stop too, and then each member that takes the partition over. So the read goes on, and a bounded one fails at its end.
 //
-// A held partition is not paused, and its position is checked after each poll, because under --require-markers the
+// A held partition is not paused, and its position is checked in each sweep, because under --require-markers the
 // marker may still come, and no poll error announces that hold.
 
 // hold is the state of a partition that is held inside its range.

@@ -17,6 +17,7 @@ import (
 
 	"example.com/readcommitted/cmd/rcc/internal/cli"
 	"example.com/readcommitted/cmd/rcc/internal/clitest"
+	"example.com/readcommitted/internal/testkit/bubble"
 	"example.com/readcommitted/internal/testkit/kafkatest"
 	"example.com/readcommitted/rcconsumer"
 )
@@ -67,6 +68,41 @@ func (f *fakeSource) Position(string, int32) (rcconsumer.Position, bool)    { re
 func (f *fakeSource) Stats() map[string]map[int32]rcconsumer.PartitionStats { return nil }
 func byOffset(dst []byte, _ *kgo.FetchPartition, r *kgo.Record) []byte {
 	return fmt.Appendf(dst, "%d ", r.Offset)
+}
+
+// countingSource counts the looks at positions.
+type countingSource struct {
+	fakeSource
+	looks int
+}
+
+func (c *countingSource) Position(topic string, partition int32) (rcconsumer.Position, bool) {
+	c.looks++
+	return c.fakeSource.Position(topic, partition)
+}
+
+// All partitions reach their ends in the last poll, which has a record of only one.
+func TestPollsOfManyPartitionsShareASweep(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		const partitions, polls = 1000, 50
+		var ranges []offsetRange
+		for id := range int32(partitions) {
+			ranges = append(ranges, offsetRange{topic: "orders", partition: id, until: polls})
+		}
+		var src countingSource
+		for offset := range int64(polls) {
+			src.polls = append(src.polls, fakePoll{offsets: []int64{offset}, next: offset + 1, stable: 100})
+		}
+		var out bytes.Buffer
+		r := newReader(&src, ranges, byOffset, &out, 0)
+		r.onStall = func(*partitionState, rcconsumer.Position) { require.Fail(t, "the wait for a sweep is no stall") }
+		began := time.Now()
+		require.NoError(t, r.run(t.Context()))
+		require.Less(t, time.Since(began), 100*time.Millisecond)
+		require.Len(t, bytes.Fields(out.Bytes()), polls)
+		require.Len(t, r.finishedRanges(), partitions)
+		require.Less(t, src.looks, 5*partitions)
+	})
 }
 
 func TestReadEndsByPosition(t *testing.T) {

@@ -22,7 +22,7 @@ func TestSkippedAbortedRecordsAreNoWrongOutput(t *testing.T) {
 	fetches := kgo.Fetches{{Topics: []kgo.FetchTopic{{Topic: "orders", Partitions: []kgo.FetchPartition{{Records: records}}}}}}
 	r.applyTimes(fetches)
 	require.NoError(t, r.printAll(fetches))
-	r.recordCovered()
+	r.recordCovered(r.partitions)
 	require.EqualValues(t, 1, r.partitions[0].printed)
 	require.NoError(t, r.verdicts.finish(cli.NewApp(nil, io.Discard, io.Discard)))
 }

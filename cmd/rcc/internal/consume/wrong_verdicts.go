@@ -205,8 +205,8 @@ func (w *wrongVerdicts) finish(a *cli.App) error {
 }
 
 // recordCovered advances r.verdicts. Rebalances must still be blocked.
-func (r *reader) recordCovered() {
-	for _, p := range r.partitions {
+func (r *reader) recordCovered(partitions []*partitionState) {
+	for _, p := range partitions {
 		pos, _ := r.position(p) // an unknown one passes nothing
 		r.recordPassed(p, pos)
 	}
