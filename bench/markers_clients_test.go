@@ -9,7 +9,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -83,7 +82,8 @@ type timedRead struct {
 	heapMiB                 int // not for rcc
 	partitions              int32
 	tails                   bool
-	warmUp                  int // see clients/timed
+	untilEnd                bool // rcc then pauses each partition at its end, instead of counting records
+	warmUp                  int  // see clients/timed
 }
 
 // measures has a value for each unit.
@@ -91,7 +91,11 @@ type measures map[string]float64
 
 func (c timedClient) command(b *testing.B, r timedRead) *exec.Cmd {
 	if c.kind == "rcc" {
-		return exec.CommandContext(b.Context(), c.program, "consume", r.topic, "-b", r.broker, "-q", "-n", strconv.Itoa(r.records), "-f", `%p\n`)
+		end := fmt.Sprint("-n=", r.records)
+		if r.untilEnd {
+			end = "--until=stable"
+		}
+		return exec.CommandContext(b.Context(), c.program, "consume", r.topic, "-b", r.broker, "-q", end, "-f", `%p\n`)
 	}
 	args := []string{
 		"-client", c.kind, "-broker", r.broker, "-topic", r.topic, "-id", cmp.Or(r.clientID, kafkatest.Name(b)), fmt.Sprint("-records=", r.records),

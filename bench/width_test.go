@@ -99,17 +99,24 @@ func widthShape(input, codec string, aborted int, partitions int32) dataset.Shap
 	return s
 }
 
+// openWidthSite starts a broker for one topic. A real one would run out of files with all of them.
+func openWidthSite(b *testing.B) *site.Site {
+	brokers := os.Getenv("KAFKA_BROKERS")
+	switch {
+	case brokers == "" && *widthOnKafka:
+		return openSite(b, func() (*site.Site, error) { return site.Start(b.Context(), localkafka.Config{}) })
+	case brokers == "":
+		brokers = kafkatest.Fake(b, kafkatest.Config{}).Addrs()[0]
+	}
+	s, err := site.Connect(brokers)
+	require.NoError(b, err)
+	b.Cleanup(s.Writer.Close)
+	return s
+}
+
 // newWidthRound returns a function that measures each client once.
 func newWidthRound(b *testing.B, clients []timedClient, shape dataset.Shape, tails bool) func() []measures {
-	var s *site.Site
-	if *widthOnKafka {
-		s = openSite(b, func() (*site.Site, error) { return site.Start(b.Context(), localkafka.Config{}) })
-	} else {
-		var err error
-		s, err = site.Connect(kafkatest.Fake(b, kafkatest.Config{}).Addrs()[0])
-		require.NoError(b, err)
-		b.Cleanup(s.Writer.Close)
-	}
+	s := openWidthSite(b)
 	if tails {
 		return func() []measures { return tailTogether(b, clients, s, shape) }
 	}
@@ -119,7 +126,7 @@ func newWidthRound(b *testing.B, clients []timedClient, shape dataset.Shape, tai
 	return func() []measures {
 		results := make([]measures, len(clients))
 		for _, i := range rand.Perm(len(clients)) {
-			results[i] = clients[i].read(b, timedRead{broker: s.Brokers, topic: shape.Topic(), records: records, heapMiB: 100})
+			results[i] = clients[i].read(b, timedRead{broker: s.Brokers, topic: shape.Topic(), records: records, heapMiB: 100, untilEnd: true})
 			results[i]["µs"] = results[i]["cpu-s"] * 1e6 / float64(records)
 		}
 		return results
