@@ -14,6 +14,7 @@ import (
 // plan selects the partitions for the next request. It reuses the memory of the
 // previous plan.
 func (f *fetcher) plan(snap *fetchsched.Snapshot, scope fetchsched.Scope) fetchplan.Plan {
+	f.c.plans.Add(1)
 	f.unparkIfOutdated(snap)
 	pl := f.planActive(snap, scope)
 	if pl.ByName && !pl.Dedicated() && len(f.parked.byKey) > 0 { // the request cannot use the session
@@ -65,6 +66,7 @@ func longestWaits(parts []*partition.State) (waiting []*partition.State) {
 func (f *fetcher) offerActive(now time.Time, empty fetchsched.Plan) fetchplan.Plan {
 	pl := fetchplan.Plan{Plan: empty, Targets: f.planTargets}
 	var expired []*partition.State
+	skipped := false
 	for _, p := range f.planParts {
 		f.ahead.HandOver(p, now)
 		switch target, result := p.Offer(f.id, now, &pl.Plan); result {
@@ -73,11 +75,14 @@ func (f *fetcher) offerActive(now time.Time, empty fetchsched.Plan) fetchplan.Pl
 		case partition.ReplicaExpired:
 			expired = append(expired, p)
 		case partition.Skipped:
-			notify.Signal(f.leftOut)
+			skipped = true
 		}
 		if pl.Probe() {
 			break
 		}
+	}
+	if skipped {
+		notify.Signal(f.leftOut)
 	}
 	f.c.moveReplicas(expired)
 	return pl

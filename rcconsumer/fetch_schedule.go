@@ -2,7 +2,6 @@ package rcconsumer
 
 import (
 	"context"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -10,7 +9,6 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"example.com/readcommitted/rcconsumer/internal/fetchsched"
-	"example.com/readcommitted/rcconsumer/internal/partition"
 	"example.com/readcommitted/rcconsumer/internal/readahead"
 )
 
@@ -23,6 +21,7 @@ func (f *fetcher) snapshot(now time.Time) fetchsched.Snapshot {
 			MaxWait: c.cfg.maxWait, MinBytes: int64(c.cfg.minBytes), MaxBytes: int64(limits.Response), PartitionBytes: int64(limits.Partition),
 			BufferBytes: c.budget.Limit(), PrefetchBytes: c.cfg.prefetchBytes, PrefetchFloor: c.cfg.prefetchFloor,
 			MaxPrefetchBytes: c.cfg.prefetchGrowthLimit(), TimeoutOverhead: c.cfg.requestTimeout, RetryBackoff: c.cfg.backoff,
+			PrefersLag: c.cfg.preferLag != nil,
 		},
 		Now:       now,
 		Fetchers:  c.activeFetchers(),
@@ -39,8 +38,8 @@ func (f *fetcher) snapshot(now time.Time) fetchsched.Snapshot {
 		Deferred:       f.Deferred(),
 		ReadsPositions: !c.pacing.ignoresPositions(),
 	}
-	if snap.Buffer.AnyPaused && snap.BufferFull() != "" { // this visits every partition
-		snap.Buffer.OnlyPaused = !slices.ContainsFunc(f.Partitions(), (*partition.State).Pollable)
+	if snap.Buffer.AnyPaused && snap.BufferFull() != "" { // this may visit every partition
+		snap.Buffer.OnlyPaused = !f.hasPollable()
 	}
 	return snap
 }

@@ -54,6 +54,10 @@ func (meter *heapMeter) live() int64 {
 	meter.link.Disconnect()
 	defer meter.link.Restore()
 	meter.env.Sleep(time.Second)
+	meter.env.Update(func() { // the brokers' copies of requests grow with the partitions
+		meter.env.Fetches = nil
+		meter.env.ListOffsets = nil
+	})
 	live, _ := heapNow()
 	return live - meter.base
 }
@@ -154,6 +158,37 @@ func testLiveHeapBound(t *testing.T, mode kgo.Opt) {
 				require.Equal(t, test.batches, c.Stats()[rctest.Topic][0].DeliveredBatches)
 				rctest.Eventually(t, "the fetchers to release their responses", func() bool { return c.BufferedFetchBytes() == 0 })
 			})
+		})
+	}
+}
+
+// An idle consumer's memory grows with its partitions too, and is no part of BufferBytes.
+func TestBufferBytesBoundsTheLiveHeapOfManyPartitions(t *testing.T) {
+	kafkatest.SkipIfShort(t, "reads large logs, and cannot run in parallel")
+	const limit, partitions = 16 * rctest.MiB, 5000
+	for name, backlog := range map[string]wideBacklog{
+		"short":         {partitions: partitions, batches: 1, batchRecords: 200, valueBytes: 100, codec: batchtest.Zstd},
+		"deep":          {partitions: partitions, batches: 20, batchRecords: 100, valueBytes: 100, codec: batchtest.None},
+		"single record": {partitions: partitions, batches: 1, batchRecords: 1, valueBytes: 5000, codec: batchtest.None},
+	} {
+		t.Run(name, func(t *testing.T) {
+			measure := func(start int64, polls int) (live int64) {
+				rctest.WithSerialEnv(t, 1, partitions, func(t *testing.T, env *rctest.Env) {
+					backlog.stub(env)
+					meter := stubAll(env, 0, nil)
+					c := env.Consumer(meter.opts(rcconsumer.BufferBytes(limit), kgo.ConsumeStartOffset(kgo.NewOffset().At(start)))...)
+					var o rctest.OrderCheck
+					for range polls {
+						o.Poll(t, c, 1)
+					}
+					live = meter.live()
+				})
+				return live
+			}
+			idle := measure(backlog.batches*backlog.batchRecords, 0)
+			live := measure(0, 1000) - idle
+			t.Logf("%.1f MiB live, and %.1f MiB when idle", float64(live)/rctest.MiB, float64(idle)/rctest.MiB)
+			require.Less(t, live, int64(limit*12/10))
 		})
 	}
 }

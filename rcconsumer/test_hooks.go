@@ -5,6 +5,7 @@ import (
 
 	"example.com/readcommitted/rcconsumer/internal/fetchbuf"
 	"example.com/readcommitted/rcconsumer/internal/neighbour"
+	"example.com/readcommitted/rcconsumer/internal/partition"
 	"example.com/readcommitted/rcconsumer/internal/readahead"
 	"example.com/readcommitted/rcconsumer/internal/testhook"
 )
@@ -29,6 +30,13 @@ func init() {
 	}
 	testhook.WithheldBytes = func(c testhook.Consumer) int64 {
 		return c.(*Consumer).cfg.bufferBytes - c.(*Consumer).budget.Limit()
+	}
+	testhook.Work = func(c testhook.Consumer) (sum partition.Work) {
+		for _, p := range c.(*Consumer).allPartitions() {
+			p.AddWorkTo(&sum)
+		}
+		sum.Plans = c.(*Consumer).plans.Load()
+		return sum
 	}
 	testhook.InProcess = func(process *neighbour.Process) kgo.Opt {
 		pool := readahead.NewPool(processAheadBytes)

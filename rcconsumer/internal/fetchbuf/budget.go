@@ -26,6 +26,7 @@ type Budget struct {
 	onDemand bool  // MaxConcurrentFetches(0): fetch only after an empty poll
 
 	pollRecords, pollBytes atomic.Int64 // the limit of the latest poll
+	expansion              atomic.Int64 // see RecordExpansion
 
 	// undecided is the bytes of batches that wait for another response. They are no part of held, because they
 	// must not keep that response from being requested. See Limit.
@@ -246,6 +247,13 @@ func (b *Budget) TooMuchDecoded() bool {
 	return b.decoded > 0 && b.exceedsLocked(0)
 }
 
+// Crowded reports whether decoded batches are about to be freed for others.
+func (b *Budget) Crowded() bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.decoded > 0 && b.Limit()-b.held < b.minReservation()
+}
+
 // maxAheadBytes limits the records that are decoded ahead of polls, if a tenth of
 // the budget is more.
 const maxAheadBytes = 16 << 20
@@ -255,6 +263,13 @@ const maxDecoders = 4
 
 // DecoderShare returns the size of the largest chunk that may be decoded ahead.
 func (b *Budget) DecoderShare() int64 { return min(b.limit/10, maxAheadBytes) / maxDecoders }
+
+// RecordExpansion notes the size of a compressed batch on the wire, and that of its records.
+func (b *Budget) RecordExpansion(wire, decoded int64) { b.expansion.Store(decoded / max(1, wire)) }
+
+// FitsDecoder reports whether a compressed batch would fit DecoderShare, if it expands like the latest. Otherwise
+// the decoder would discard it, and a poll decode it again.
+func (b *Budget) FitsDecoder(wire int64) bool { return wire*b.expansion.Load() <= b.DecoderShare() }
 
 // minAheadBytes is the size up to which records are decoded ahead of small polls.
 const minAheadBytes = 1 << 20

@@ -53,7 +53,7 @@ func (cf *CompletedFetch) HasOpenChunk() bool { return len(cf.Chunks) > 0 && cf.
 func (cf *CompletedFetch) AddChunk(c *Chunk, b *Budget) {
 	cf.Chunks = append(cf.Chunks, c)
 	cf.decoded += len(c.Counts)
-	b.addDecoded(c.Charged, c.total)
+	b.addDecoded(c.Charged-c.aliased, c.total)
 }
 
 // RemoveBatch removes the first batch after its records were returned.
@@ -70,7 +70,7 @@ func (cf *CompletedFetch) RemoveChunk(b *Budget) *Chunk {
 	c := cf.Chunks[0]
 	cf.Chunks = slices.Delete(cf.Chunks, 0, 1)
 	cf.decoded -= len(c.Counts)
-	b.addDecoded(-c.Charged, -c.total)
+	b.addDecoded(c.aliased-c.Charged, -c.total)
 	return c
 }
 

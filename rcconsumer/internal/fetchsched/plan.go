@@ -60,6 +60,15 @@ type Partition struct {
 	Earned int64
 }
 
+// OutOfLivePlans reports whether no request for live partitions may have it. Such a request bypasses the full buffer, so
+// it must add neither a backlog nor more records to a partition that already has some.
+func (p *Partition) OutOfLivePlans() bool { return !p.Live || p.Buffered }
+
+// PlainBacklog reports whether it needs nothing from a response but its share of the records.
+func (p *Partition) PlainBacklog() bool {
+	return p.Backlog && !p.Live && !p.Probe && !p.Failing && !p.LookAhead && !p.Waits && !p.Stalled && !p.Overdue && !p.ResponseAwaited
+}
+
 const (
 	// FewBytes is the size up to which a partition's new records precede backlogs.
 	FewBytes = 64 << 10
@@ -99,8 +108,11 @@ type Plan struct {
 	// With leavesStalled, a request for live partitions leaves the stalled ones to a MarkerRead.
 	leavesStalled bool
 	focused       bool // it is a MarkerRead for at most focusPartitions
+	// maxPlainBacklogs is 0 for no limit; see Schedule.recordFill.
+	maxPlainBacklogs int
 
 	// Of the selected partitions:
+	plainBacklogs                                         int
 	partitions, backlogs, unknownEnds                     int
 	lookAheadAt                                           time.Time // the first; zero if none
 	batchBytes                                            int64     // the largest
@@ -129,6 +141,9 @@ func (s *Schedule) NewPlan(scope Scope, parked bool) Plan {
 	pl.noProbe = s.probedTooLong()
 	pl.leavesStalled = s.markers.mayExceedBudget() // otherwise that request may not be admitted
 	pl.focused = scope == MarkerRead && s.markers.focused()
+	if scope == AllPartitions && !s.snap.PrefersLag { // that function chooses among all partitions
+		pl.maxPlainBacklogs = s.maxPlainBacklogs
+	}
 	return pl
 }
 
@@ -142,9 +157,9 @@ func (pl *Plan) Add(p *Partition) (selected bool) {
 	pl.stalled = pl.stalled || stalled
 
 	switch {
-	case pl.scope.LiveOnly() && (!p.Live || p.Buffered):
-		// A request for live partitions bypasses the full buffer, so it must add neither a backlog nor more records to
-		// a partition that already has some.
+	case pl.scope.LiveOnly() && p.OutOfLivePlans():
+		return false
+	case pl.Saturated() && p.PlainBacklog():
 		return false
 	case pl.scope == MarkerRead && !stalled, pl.focused && pl.partitions == focusPartitions:
 		return false
@@ -180,6 +195,9 @@ func (pl *Plan) Add(p *Partition) (selected bool) {
 	if p.Backlog {
 		pl.backlogs++
 	}
+	if p.PlainBacklog() {
+		pl.plainBacklogs++
+	}
 	if p.EndUnknown {
 		pl.unknownEnds++
 	}
@@ -193,6 +211,14 @@ func (pl *Plan) Add(p *Partition) (selected bool) {
 	pl.overdue = pl.overdue || p.Overdue
 	return true
 }
+
+// Saturated reports whether the plan takes no further PlainBacklog, because the response would have no room for it.
+func (pl *Plan) Saturated() bool {
+	return pl.maxPlainBacklogs > 0 && pl.plainBacklogs >= pl.maxPlainBacklogs
+}
+
+// SkipAgain stands in for Add, for a partition that is known to be skipped and is not stalled.
+func (pl *Plan) SkipAgain(live bool) { pl.live = pl.live || live }
 
 // SkipUntilTurn notes a backlog that waits for its turn at the room for undecided batches.
 func (pl *Plan) SkipUntilTurn() { pl.skippedTurn = pl.skippedTurn || pl.scope == AllPartitions }

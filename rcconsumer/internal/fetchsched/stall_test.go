@@ -97,3 +97,22 @@ func TestMarkerReadWaitsForAThrottle(t *testing.T) {
 	f.finish(f.step(), ms, Result{Progressed: true, Throttle: time.Hour})
 	require.Equal(t, Wait{time.Hour, Throttled, UntilTime}, f.step().wait)
 }
+
+// An empty plan sends no request, whose time would limit the next plan.
+func TestEmptyLiveCheckBeyondTheBudgetIsNotRepeatedAtEachPoll(t *testing.T) {
+	f := newFetcher(backlog)
+	f.respond(Result{Progressed: true})
+	plans := 0
+	for range 4 * minLiveOnlyInterval / ms {
+		f.pass(ms)
+		f.Polls++
+		f.schedule.Observe(f.Snapshot)
+		if admission, due := f.schedule.AdmitLive(); due {
+			plan := f.schedule.NewPlan(admission.Scope, false)
+			require.Empty(t, f.offer(&plan).selected)
+			f.schedule.Planned(plan)
+			plans++
+		}
+	}
+	require.Equal(t, 4, plans)
+}

@@ -95,6 +95,13 @@ func (p *State) Buffered() int64 {
 	return p.queue.Records()
 }
 
+// MidChunk reports whether polls have returned a part of a decoded chunk.
+func (p *State) MidChunk() bool {
+	p.lockPassive()
+	defer p.unlock()
+	return p.queue.MidChunk()
+}
+
 // Evict drops the buffered records, to be fetched again.
 func (p *State) Evict() {
 	p.lock()

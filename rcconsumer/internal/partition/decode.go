@@ -70,9 +70,13 @@ func (p *State) decodeChunkLocked(cf *fetchbuf.CompletedFetch, limit fetchbuf.Li
 	p.unlock()
 	p.env.Owner.TrimDecoded()
 	err := chunk.Decode(d, batches, limit)
+	if first := &batches[0]; first.Compressed && len(chunk.Counts) == 1 { // several batches in a chunk are small
+		p.env.Budget.RecordExpansion(int64(len(first.Batch.Bytes())), chunk.Charged)
+	}
 	p.lock()
 	cf.Decoding = false
 	p.decoded.Broadcast()
+	p.work.DecodedRecords += int64(len(chunk.Records))
 
 	// A seek, revocation or eviction came while the lock was released. The chunk no longer follows the position.
 	if cf.Drops != drops {
@@ -144,6 +148,11 @@ func (p *State) DecodeAhead() {
 	defer p.unlock()
 	cf := p.nextToDecodeLocked()
 	if cf == nil {
+		return
+	}
+
+	if next := &cf.Undecoded()[0]; next.Compressed && !p.env.Budget.FitsDecoder(int64(len(next.Batch.Bytes()))) {
+		cf.DecodeAhead = false
 		return
 	}
 

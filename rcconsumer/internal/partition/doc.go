@@ -13,6 +13,7 @@
 //   - position.go moves the position, and has seeks.
 //   - obstacle.go says whether the partition may be fetched, and why not.
 //   - request.go, response.go, empty.go and parking.go are the fetcher's side; failures.go has its errors.
+//   - findings.go lets a fetcher pass over a backlog without the lock.
 //   - buffer.go, decode.go and take.go are the side of polls; visits.go orders partitions for them, and panic.go
 //     ends the process at a panic inside one.
 //   - lookup.go, reset.go, reset_job.go and validation.go find and check the fetch offset.

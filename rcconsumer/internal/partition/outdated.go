@@ -69,10 +69,20 @@ type LeftOut struct {
 // LeftOutQuery returns a request for the end offset if the fetch offset has reached it, and it is
 // outdated or no Fetch watches it.
 func (p *State) LeftOutQuery(now time.Time, l LeftOut) (q EndOffsetsQuery, due bool) {
+	if found := p.found.Load(); found&foundBacklog != 0 || found&foundWatched != 0 && !l.Waiting {
+		return EndOffsetsQuery{}, false
+	}
 	p.lockPassive()
 	defer p.unlock()
+	if p.cursor.ExpectsData(p.pos.end()) {
+		p.found.Or(foundBacklog)
+		return EndOffsetsQuery{}, false
+	}
+	if p.planned && !p.outdatedLocked() {
+		p.found.Or(foundWatched)
+	}
 	watched := (p.planned && !l.Waiting) || (l.Idle && !p.paused())
-	if (watched && !p.outdatedLocked()) || p.cursor.ExpectsData(p.pos.end()) {
+	if watched && !p.outdatedLocked() {
 		return EndOffsetsQuery{}, false
 	}
 

@@ -82,6 +82,7 @@ func (p *State) Unpark() {
 }
 
 func (p *State) unparkLocked() {
+	p.forgetFindingsLocked()
 	if p.parked.parking != nil {
 		p.parked.parking.Unpark()
 		p.parked = parkedState{}

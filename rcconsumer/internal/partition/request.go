@@ -56,8 +56,12 @@ const (
 
 // Offer offers the partition to the plan of a broker's next request.
 func (p *State) Offer(broker int32, now time.Time, plan *fetchsched.Plan) (Target, OfferResult) {
+	if p.staysOutOf(plan) {
+		return Target{}, Skipped
+	}
 	p.lock()
 	defer p.unlock()
+	p.work.Offers++
 	if p.readReplica.Expired(now) {
 		p.readReplica.Clear()
 		p.cursor.ChangeBroker()
@@ -73,6 +77,9 @@ func (p *State) offerLocked(broker int32, now time.Time, plan *fetchsched.Plan) 
 
 	p.planned = false
 	switch obstacle := p.obstacleLocked(now); {
+	case obstacle == pausedByUser && now.Sub(p.pausedAt) >= briefPause:
+		p.found.Store(foundOutOfLivePlans)
+		return Target{}, Skipped
 	case obstacle.isOwn(), p.readsAheadLocked():
 		return Target{}, Skipped
 	case obstacle.isForOthers():
@@ -83,6 +90,7 @@ func (p *State) offerLocked(broker int32, now time.Time, plan *fetchsched.Plan) 
 	snap := p.scheduleInputLocked()
 	snap.Overdue = snap.Backlog && p.cursor.Wait().Delays(p.cursor.Decided())
 	if !plan.Add(&snap) {
+		p.noteSkipLocked(&snap)
 		return Target{}, Skipped
 	}
 

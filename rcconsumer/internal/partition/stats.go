@@ -39,6 +39,23 @@ func (s *Stats) AddDelivered(k *pass.Kept, records int, first bool) {
 	}
 }
 
+// Work counts the steps whose number must not grow with the other partitions. Tests compare it, where times would be noisy.
+type Work struct {
+	DecodedRecords int64
+	Offers         int64 // to a plan
+	Locks          int64
+	Plans          int64 // of all fetchers; only in a sum
+}
+
+// AddWorkTo adds the partition's counts to a sum.
+func (p *State) AddWorkTo(sum *Work) {
+	p.lockPassive()
+	defer p.unlock()
+	sum.DecodedRecords += p.work.DecodedRecords
+	sum.Offers += p.work.Offers
+	sum.Locks += p.work.Locks
+}
+
 // FlushTotals adds the deliveries since its last call to the totals. It
 // runs when they are read and when the partition closes, which spares polls a
 // shared counter.

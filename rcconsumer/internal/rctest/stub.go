@@ -50,6 +50,17 @@ func (env *Env) Stub(partition int32, entries ...batchtest.Entry) *StubPartition
 	return stub
 }
 
+// StubAlike serves the first partitions from one log, which it encodes only once.
+func (env *Env) StubAlike(partitions int32, entries ...batchtest.Entry) {
+	first := env.Stub(0, entries...)
+	env.Update(func() {
+		first.encode()
+		for id := int32(1); id < partitions; id++ {
+			env.Stubs[id] = new(*first)
+		}
+	})
+}
+
 // StubReplica serves a partition as a replica of Apache Kafka does. Partitions may share one.
 func (env *Env) StubReplica(partition int32, r *batchtest.Replica) *StubPartition {
 	stub := &StubPartition{Replica: r, LSO: r.End(), HW: r.End()}

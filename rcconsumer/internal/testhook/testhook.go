@@ -5,6 +5,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"example.com/readcommitted/rcconsumer/internal/neighbour"
+	"example.com/readcommitted/rcconsumer/internal/partition"
 )
 
 // Consumer is an *rcconsumer.Consumer, which this package cannot import.
@@ -18,6 +19,8 @@ var (
 	HoldsRanges func(c Consumer) bool
 	// WithheldBytes returns the part of BufferBytes that waits for markers take from responses.
 	WithheldBytes func(c Consumer) int64
+	// Work returns the sum over the assigned partitions.
+	Work func(c Consumer) partition.Work
 	// InProcess returns an option that replaces the process-wide state of read-ahead, with memory of its own.
 	InProcess func(*neighbour.Process) kgo.Opt
 	// SeparateWaitPool returns an option that replaces the process-wide room for waits. It must precede PrefetchBytes.
