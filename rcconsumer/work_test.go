@@ -191,6 +191,42 @@ func TestLiveRecordBesideManyShortBacklogs(t *testing.T) {
 	})
 }
 
+// The few bursts leave little open, however many other partitions have a new record.
+func TestBurstsAmongManyLiveRecordsWaitForNoBacklog(t *testing.T) {
+	const live = 300
+	backlog := wideBacklog{partitions: 40, batches: 10, batchRecords: 1000, valueBytes: 100, codec: batchtest.None}
+	rctest.WithEnv(t, 1, backlog.partitions+live, func(t *testing.T, env *rctest.Env) {
+		backlog.stub(env)
+		var idle []*rctest.StubPartition
+		for i := range int32(live) {
+			idle = append(idle, env.Stub(backlog.partitions+i))
+		}
+		c := env.Consumer(kgo.ConsumeTopics(rctest.Topic))
+		handle := func() int32 {
+			defer env.Sleep(time.Millisecond)
+			return c.PollRecords(t.Context(), 1).Records()[0].Partition
+		}
+		for range 1500 {
+			handle()
+		}
+		var unread int64
+		for i, stub := range idle {
+			records := int64(1)
+			if i%60 == 0 {
+				records = 40
+			}
+			env.AppendLog(stub, rctest.BatchesOf(1, records, 1000, batchtest.None)...)
+			unread += records
+		}
+		for written := time.Now(); unread > 0; {
+			if handle() >= backlog.partitions {
+				unread--
+			}
+			require.Less(t, time.Since(written), 2*time.Second)
+		}
+	})
+}
+
 // A request has only some of the backlogs, and each must get its turn.
 func TestEachOfManyBacklogsGetsItsTurn(t *testing.T) {
 	backlog := wideBacklog{partitions: 700, batches: 20, batchRecords: 100, valueBytes: 100, codec: batchtest.None}

@@ -53,7 +53,7 @@ func (env *Env) Stub(partition int32, entries ...batchtest.Entry) *StubPartition
 // StubAlike serves the first partitions from one log, which it encodes only once.
 func (env *Env) StubAlike(partitions int32, entries ...batchtest.Entry) {
 	first := env.Stub(0, entries...)
-	env.Update(func() {
+	env.UpdateOffsets(func() { // Update would drop the encoding
 		first.encode()
 		for id := int32(1); id < partitions; id++ {
 			env.Stubs[id] = new(*first)
