@@ -26,10 +26,7 @@ import (
 	"example.com/readcommitted/internal/testkit/kafkatest"
 )
 
-var (
-	widthClients = flag.String("width.clients", "", "a pattern for the clients of BenchmarkWidth, besides kgo")
-	widthOnKafka = flag.Bool("width.kafka", false, "run BenchmarkWidth on real Kafka instead of kfake")
-)
+var widthClients = flag.String("width.clients", "", "a pattern for the clients of BenchmarkWidth, besides kgo")
 
 var widths = []int32{10, 100, 1000, 5000}
 
@@ -99,14 +96,12 @@ func widthShape(input, codec string, aborted int, partitions int32) dataset.Shap
 	return s
 }
 
-// openWidthSite starts a broker for one topic. A real one would run out of files with all of them.
+// openWidthSite starts a broker for one topic, because it would run out of files with all of them. kfake cannot stand in: its full
+// responses omit partitions and aborted transactions.
 func openWidthSite(b *testing.B) *site.Site {
 	brokers := os.Getenv("KAFKA_BROKERS")
-	switch {
-	case brokers == "" && *widthOnKafka:
+	if brokers == "" {
 		return openSite(b, func() (*site.Site, error) { return site.Start(b.Context(), localkafka.Config{}) })
-	case brokers == "":
-		brokers = kafkatest.Fake(b, kafkatest.Config{}).Addrs()[0]
 	}
 	s, err := site.Connect(brokers)
 	require.NoError(b, err)

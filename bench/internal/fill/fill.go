@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -121,6 +122,16 @@ func (t *Topic) listEnds(ctx context.Context) error {
 
 // produce appends one batch to each given partition.
 func (t *Topic) produce(ctx context.Context, txnID *string, batches ...kmsg.ProduceRequestTopicPartition) error {
+	const perRequest = 1000 // thousands of batches can exceed the limit of a request
+	for some := range slices.Chunk(batches, perRequest) {
+		if err := t.produceInOneRequest(ctx, txnID, some); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (t *Topic) produceInOneRequest(ctx context.Context, txnID *string, batches []kmsg.ProduceRequestTopicPartition) error {
 	req := kmsg.ProduceRequest{TransactionID: txnID, Acks: -1, TimeoutMillis: 30_000}
 	req.Topics = []kmsg.ProduceRequestTopic{{Topic: t.Name, Partitions: batches}}
 	resp, err := req.RequestWith(ctx, t.leader)
