@@ -351,16 +351,16 @@ func TestLimitOfAPartitionIsWithinThatOfTheRequest(t *testing.T) {
 
 func TestBacklogsOfARequest(t *testing.T) {
 	const backlogs = 1000
-	filled := Result{Progressed: true, Bytes: DefaultMaxBytes, Served: 10}
+	filled := Result{Progressed: true, Bytes: DefaultMaxBytes, WithRecords: 10}
 	for name, test := range map[string]struct {
 		after      Result
 		prefersLag bool
 		last       Partition
 		want       int
 	}{
-		"after a response with room":      {after: Result{Progressed: true, Bytes: 1000, Served: 10}, last: backlog, want: backlogs + 1},
+		"after a response with room":      {after: Result{Progressed: true, Bytes: 1000, WithRecords: 10}, last: backlog, want: backlogs + 1},
 		"after a few have filled it":      {after: filled, last: backlog, want: minPlainBacklogs},
-		"after many have filled it":       {after: Result{Progressed: true, Bytes: DefaultMaxBytes, Served: 300}, last: backlog, want: 600},
+		"after many have filled it":       {after: Result{Progressed: true, Bytes: DefaultMaxBytes, WithRecords: 300}, last: backlog, want: 600},
 		"and a live partition":            {after: filled, last: live, want: minPlainBacklogs + 1},
 		"and one that waits for a marker": {after: filled, last: Partition{Backlog: true, Waits: true}, want: minPlainBacklogs + 1},
 		"with ConsumePreferringLagFn":     {after: filled, prefersLag: true, last: backlog, want: backlogs + 1},
