@@ -2,6 +2,7 @@ package rcconsumer
 
 import (
 	"slices"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
@@ -10,7 +11,19 @@ import (
 
 // A program that polls for one record at a time would spend most of its time on the locks of a whole poll.
 // But most such polls only continue the batch in which the previous one has ended. They decode nothing, free
-// nothing and pass no visit, so they can skip those steps. The result is that of a whole poll.
+// nothing and pass no visit, so they can skip those steps. For a backlog, the result is that of a whole poll.
+
+// Live partitions take turns, so each poll would be a whole one. A turn therefore lasts until the batch ends, or for
+// liveTurnTime. A program that takes longer for a record does not notice the cost of a whole poll.
+const liveTurnTime = 20 * time.Microsecond
+
+// liveTurn is the turn of a live partition inside whose chunk the latest poll has ended. The zero value is none.
+type liveTurn struct {
+	p     *partition.State
+	began time.Time
+}
+
+func (t liveTurn) lasts() bool { return t.p != nil && time.Since(t.began) < liveTurnTime }
 
 // continueBatch returns the result of such a poll, or nil if a whole one is needed.
 func (c *Consumer) continueBatch(maxRecords int) kgo.Fetches {
@@ -18,7 +31,8 @@ func (c *Consumer) continueBatch(maxRecords int) kgo.Fetches {
 		return nil
 	}
 
-	out := polledPartition{p: c.pollQueue.onlyMidChunk()}
+	var out polledPartition
+	out.p, out.live = c.pollQueue.onlyMidChunk()
 	if out.p == nil {
 		return nil
 	}
@@ -33,7 +47,7 @@ func (c *Consumer) continueBatch(maxRecords int) kgo.Fetches {
 	limit := c.cfg.pollLimit(maxRecords)
 	c.budget.ExpectPoll(limit)
 	c.activity.countTake()
-	c.pollQueue.continued(out.p, maxRecords, partition.FullVisitOf(limit), c.group != nil)
+	c.pollQueue.continued(&out, maxRecords, partition.FullVisitOf(limit), c.group != nil)
 	takeFlag(&c.pacing.refreshArrived)
 
 	// Concurrent polls would overwrite each other's result.
@@ -63,26 +77,32 @@ func (c *Consumer) needsWholePoll() bool {
 }
 
 // onlyMidChunk returns the partition inside whose chunk the latest poll ended, unless a poll has other work first.
-func (q *pollQueue) onlyMidChunk() *partition.State {
+func (q *pollQueue) onlyMidChunk() (p *partition.State, live bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-
-	// Only a whole poll makes the records of other partitions eligible for auto-commit, and returns live records
-	// and errors. They would all wait for the end of the batch.
-	othersProcessing := len(q.processing) > 1 || (len(q.processing) == 1 && q.processing[0] != q.midChunk)
-	if othersProcessing || q.visits.HasLive() || len(q.injected)+len(q.groupErrs)+len(q.due.partitions) > 0 {
-		return nil
+	p, live = q.midChunk, q.visits.HasLive()
+	if live && !q.liveTurn.lasts() { // the live records would wait for the end of the batch
+		return nil, false
 	}
-	return q.midChunk
+	if live {
+		p = q.liveTurn.p
+	}
+
+	// Only a whole poll makes the records of other partitions eligible for auto-commit, and returns errors.
+	othersProcessing := len(q.processing) > 1 || (len(q.processing) == 1 && q.processing[0] != p)
+	if othersProcessing || len(q.injected)+len(q.groupErrs)+len(q.due.partitions) > 0 {
+		return nil, false
+	}
+	return p, live
 }
 
-// continued records a poll that has returned records of p, and has left it inside its chunk.
-func (q *pollQueue) continued(p *partition.State, records int, full partition.FullVisit, inGroup bool) {
+// continued records a poll that has returned records of one partition, and has left it inside its chunk.
+func (q *pollQueue) continued(out *polledPartition, records int, full partition.FullVisit, inGroup bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	q.visits.Charge(p, false, int64(records), full)
+	q.visits.Charge(out.p, out.live, int64(records), full)
 	q.moved = false
-	if inGroup && !slices.Contains(q.processing, p) {
-		q.processing = append(q.processing, p)
+	if inGroup && !slices.Contains(q.processing, out.p) {
+		q.processing = append(q.processing, out.p)
 	}
 }

@@ -227,6 +227,26 @@ func TestBurstsAmongManyLiveRecordsWaitForNoBacklog(t *testing.T) {
 	})
 }
 
+// A program that takes no time stays with a batch, which spares it whole polls.
+func TestTurnsOfLivePartitionsGoByTime(t *testing.T) {
+	backlog := wideBacklog{partitions: 5, batches: 1, batchRecords: 100, valueBytes: 10, codec: batchtest.None}
+	for handling, wantRun := range map[time.Duration]int{time.Millisecond: 1, 2 * time.Microsecond: 10} {
+		t.Run(handling.String(), func(t *testing.T) {
+			rctest.WithEnv(t, 1, backlog.partitions, func(t *testing.T, env *rctest.Env) {
+				backlog.stub(env)
+				c := env.Consumer(kgo.ConsumeTopics(rctest.Topic))
+				env.Sleep(time.Second)
+				var polled []int32
+				for range 200 {
+					polled = append(polled, c.PollRecords(t.Context(), 1).Records()[0].Partition)
+					env.Sleep(handling)
+				}
+				require.Len(t, slices.Compact(polled), 200/wantRun)
+			})
+		})
+	}
+}
+
 // A request has only some of the backlogs, and each must get its turn.
 func TestEachOfManyBacklogsGetsItsTurn(t *testing.T) {
 	backlog := wideBacklog{partitions: 700, batches: 20, batchRecords: 100, valueBytes: 100, codec: batchtest.None}
