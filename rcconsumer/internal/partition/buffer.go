@@ -79,7 +79,7 @@ func (p *State) Pollable() bool {
 	return p.pollableLocked()
 }
 
-func (p *State) pollableLocked() bool { return p.queue.Deliverable() && !p.paused() }
+func (p *State) pollableLocked() bool { return p.queue.Deliverable() && !p.Paused() }
 
 // NeedsBuffer reports whether the partition has records in the buffer, or may have some on the broker.
 func (p *State) NeedsBuffer() bool {
@@ -114,7 +114,7 @@ func (p *State) EvictLive(now time.Time) {
 	p.lock()
 	defer p.unlock()
 	first := slices.IndexFunc(p.queue.All(), (*fetchbuf.CompletedFetch).HasRecords)
-	if first < 0 || !p.paused() || now.Sub(p.pausedAt) < briefPause {
+	if first < 0 || !p.Paused() || now.Sub(p.pausedAt) < briefPause {
 		return
 	}
 	if lease := p.queue.All()[first].Lease; lease != nil && lease.LiveOnly {

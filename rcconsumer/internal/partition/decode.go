@@ -174,7 +174,7 @@ func (p *State) DecodeAhead() {
 // looks at two, because more exist only if the responses are small.
 func (p *State) nextToDecodeLocked() *fetchbuf.CompletedFetch {
 	for _, cf := range p.queue.All()[:min(2, len(p.queue.All()))] {
-		if cf.DecodeAhead && !cf.Decoding && cf.DecodeErr == nil && len(cf.Undecoded()) > 0 && !p.paused() {
+		if cf.DecodeAhead && !cf.Decoding && cf.DecodeErr == nil && len(cf.Undecoded()) > 0 && !p.Paused() {
 			return cf
 		}
 	}

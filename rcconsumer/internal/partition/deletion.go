@@ -107,7 +107,7 @@ func (p *State) endsAreCurrentLocked(requestFailed bool) bool {
 	ofDeletion := isSignOfDeletion(s.Err) || (errors.Is(s.Err, kerr.NotLeaderForPartition) && time.Since(s.Since) < leaderStopTime)
 	failing := requestFailed || (s.Active() && !ofDeletion)
 	// A paused partition keeps its last failure, but sends no Fetch.
-	return (!failing || p.paused()) && time.Since(p.pos.UpdatedAt) <= 2*p.env.StableOffsetInterval
+	return (!failing || p.Paused()) && time.Since(p.pos.UpdatedAt) <= 2*p.env.StableOffsetInterval
 }
 
 // Remainder is also valid for a revoked partition.

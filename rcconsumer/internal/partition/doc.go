@@ -24,5 +24,6 @@
 //   - look_ahead.go reads beyond the LSO for a marker, and recent_lso.go says when such a partition has caught up.
 //   - hold.go holds the partition where a marker was never written or is lost, and search.go looks up that outcome.
 //   - read_ahead.go lends a partition to read-ahead.
-//   - report.go, end_progress.go, anomalies.go, loss.go, deletion.go, stats.go and hooks.go report.
+//   - end_progress.go and rewrites.go say whether a load has reached its end.
+//   - report.go, anomalies.go, loss.go, deletion.go, stats.go and hooks.go report.
 package partition

@@ -66,7 +66,7 @@ func (p *State) missingMarkerLocked() NoMarker {
 // noMarkerLocked is like missingMarkerLocked, once that is a hold. A partition that is not fetched cannot tell.
 func (p *State) noMarkerLocked() NoMarker {
 	m := p.missingMarkerLocked()
-	if m.Since.IsZero() || time.Since(m.Since) < noMarkerAfter || p.cursor.State() != cursor.Fetching || p.paused() {
+	if m.Since.IsZero() || time.Since(m.Since) < noMarkerAfter || p.cursor.State() != cursor.Fetching || p.Paused() {
 		return NoMarker{}
 	}
 	return m

@@ -30,8 +30,7 @@ func (p *State) patienceLocked() time.Duration {
 
 // MarkerAccess says how a broker serves markers. The zero value is Apache Kafka's way.
 type MarkerAccess struct {
-	// Hidden is set if it does not write them as Kafka does, and so may hide or remove them by design. It is
-	// set only for limited waits.
+	// Hidden is set if it does not write them as Kafka does, and so may hide or remove them by design.
 	Hidden bool
 	// Refusal is active while a policy forbids look-aheads.
 	Refusal monitor.Streak

@@ -34,7 +34,7 @@ func (p *State) obstacleLocked(now time.Time) obstacle {
 	switch {
 	case !p.hasValidOffsetLocked():
 		return noValidOffset
-	case p.paused() && !p.isBriefPauseLocked(now):
+	case p.Paused() && !p.isBriefPauseLocked(now):
 		return pausedByUser
 
 	case !turn.queued:

@@ -81,14 +81,14 @@ func (p *State) LeftOutQuery(now time.Time, l LeftOut) (q EndOffsetsQuery, due b
 	if p.planned && !p.outdatedLocked() {
 		p.found.Or(foundWatched)
 	}
-	watched := (p.planned && !l.Waiting) || (l.Idle && !p.paused())
+	watched := (p.planned && !l.Waiting) || (l.Idle && !p.Paused())
 	if watched && !p.outdatedLocked() {
 		return EndOffsetsQuery{}, false
 	}
 
 	due = (p.pos.end() >= 0 || p.idleForm == idleBlank) && p.respondsLocked(now)
 	// Nothing watches the end offset from now on, so CaughtUp could be true despite new records.
-	if p.paused() && (!due || now.Sub(p.pausedAt) >= l.MaxPause) {
+	if p.Paused() && (!due || now.Sub(p.pausedAt) >= l.MaxPause) {
 		p.unparkLocked()
 		p.setOutdatedLocked(true)
 		due = false
@@ -133,7 +133,7 @@ func (p *State) MayHaveRecords(now time.Time) bool {
 	p.lockPassive()
 	defer p.unlock()
 	idle := p.pos.end() >= 0 && !p.cursor.ExpectsData(p.pos.end()) && !p.outdatedLocked() && !p.mustConfirmStartLocked() && !p.cursor.Wait().Pending()
-	return !p.paused() && p.hasValidOffsetLocked() && (!idle || now.Sub(latest(p.pos.UpdatedAt, p.listedAt)) > maxIdleAge)
+	return !p.Paused() && p.hasValidOffsetLocked() && (!idle || now.Sub(latest(p.pos.UpdatedAt, p.listedAt)) > maxIdleAge)
 }
 
 // AwaitsEnds reports whether the partition became outdated after since, has at most that many records
@@ -141,7 +141,7 @@ func (p *State) MayHaveRecords(now time.Time) bool {
 func (p *State) AwaitsEnds(since time.Time, records int64, mayFetch bool) bool {
 	p.lockPassive()
 	defer p.unlock()
-	if !p.outdatedAt.After(since) || p.paused() || !p.respondsLocked(time.Now()) || p.queue.Records() > records {
+	if !p.outdatedAt.After(since) || p.Paused() || !p.respondsLocked(time.Now()) || p.queue.Records() > records {
 		return false
 	}
 	return !p.cursor.ExpectsData(p.pos.end()) || (mayFetch && p.hasRoomLocked())

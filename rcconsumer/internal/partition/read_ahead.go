@@ -86,7 +86,7 @@ func (p *State) Backlog(l readahead.Limits, topicSample readahead.Extent, now ti
 func (p *State) backlogLocked(l readahead.Limits, topicSample readahead.Extent, now time.Time) Backlog {
 	expectsData := p.cursor.ExpectsData(p.pos.end())
 	b := Backlog{Sample: p.sampleLocked(l, topicSample), Buffered: p.queue.Deliverable(), Earned: expectsData && p.earnedAheadLocked()}
-	fetchable := p.hasValidOffsetLocked() && !p.paused() && p.ahead.steady(l) && !p.cursor.Wait().LooksAhead() && !p.cursor.Wait().HasUnstable()
+	fetchable := p.hasValidOffsetLocked() && !p.Paused() && p.ahead.steady(l) && !p.cursor.Wait().LooksAhead() && !p.cursor.Wait().HasUnstable()
 	if !expectsData || !fetchable || p.topicID.Suspect() || p.failures.fetch.Active() || now.Before(p.ahead.notBefore) {
 		// A run handles no errors and only reads forward. It would give such a partition straight back, or download
 		// ranges that are then dropped.
@@ -175,7 +175,7 @@ func (s *Stream) stateLocked(now time.Time) StreamState {
 	return StreamState{
 		Valid: s.validLocked() && !lostTurn, HasRoom: p.hasRoomLocked() && !obstacle.isForOthers(),
 		Offset: p.cursor.Offset(), End: p.pos.end(), Queued: int64(p.queue.Bytes()),
-		Earned: p.earnedAheadLocked(), Paused: p.paused(), OmitRack: !s.Target.fromFollower && p.readReplica.Suspended(now),
+		Earned: p.earnedAheadLocked(), Paused: p.Paused(), OmitRack: !s.Target.fromFollower && p.readReplica.Suspended(now),
 	}
 }
 

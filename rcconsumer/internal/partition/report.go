@@ -6,6 +6,7 @@ import (
 	"example.com/readcommitted/internal/pass"
 	"example.com/readcommitted/rcconsumer/internal/cursor"
 	"example.com/readcommitted/rcconsumer/internal/monitor"
+	"example.com/readcommitted/rcconsumer/internal/topicid"
 )
 
 // Snapshot is a consistent view of a partition.
@@ -27,6 +28,7 @@ type Snapshot struct {
 	HasRecords      bool
 	Stats           Stats
 
+	TopicID             topicid.ID
 	Leader, LeaderEpoch int32
 	// A lost partition counts as revoked too.
 	Revoked, Lost, Closed bool
@@ -38,10 +40,10 @@ func (p *State) Snapshot() Snapshot {
 	defer p.unlock()
 	s := Snapshot{
 		Position: p.positionLocked(), Hold: p.reachedHoldLocked(), HeldBackSince: p.heldBackSince, Stats: p.stats,
-		Leader: p.leader, LeaderEpoch: p.leaderEpoch, Revoked: p.group.revoked(), Lost: p.group.lost(), Closed: p.closed,
+		TopicID: p.topicID.ID(), Leader: p.leader, LeaderEpoch: p.leaderEpoch, Revoked: p.group.revoked(), Lost: p.group.lost(), Closed: p.closed,
 	}
 	s.AtRecentLSO = p.reachedRecentLSOLocked()
-	if !p.queue.Deliverable() && !p.paused() {
+	if !p.queue.Deliverable() && !p.Paused() {
 		s.EndsOutdated = p.outdatedLocked()
 		s.FetchDeferred = p.fetcher != nil && p.fetcher.Deferred()
 	}
@@ -105,7 +107,7 @@ func (p *State) Health() Health {
 	p.lockPassive()
 	defer p.unlock()
 	h := Health{
-		Owned: !p.group.revoked() && !p.closed, Source: p.sourceLocked(), State: p.cursor.State(), Paused: p.paused(),
+		Owned: !p.group.revoked() && !p.closed, Source: p.sourceLocked(), State: p.cursor.State(), Paused: p.Paused(),
 		Position: p.positionLocked(), Offset: p.cursor.Offset(),
 		Stop: p.failures.stopped.Load(), Failing: p.failures.fetch.Active() || p.failures.list.Active(),
 		UpdatedAt: latest(p.pos.UpdatedAt, p.startedAt), EmptySince: p.cursor.EmptySince(), BehindSince: p.readReplica.BehindSince(),

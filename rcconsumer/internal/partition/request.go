@@ -189,7 +189,7 @@ func (p *State) Pause(now time.Time, polled bool) {
 func (p *State) Resume() (pollable bool) {
 	p.lock()
 	defer p.unlock()
-	if p.paused() { // with its topic
+	if p.Paused() { // with its topic
 		return false
 	}
 	p.endPauseLocked()

@@ -56,7 +56,7 @@ func (p *State) Tick(elapsed time.Duration) (waits bool) {
 
 func (p *State) waitPaceLocked() markerwait.Pace {
 	now := time.Now()
-	if p.paused() || p.obstacleLocked(now) != noObstacle || p.fetcher == nil || p.failures.fetch.Active() {
+	if p.Paused() || p.obstacleLocked(now) != noObstacle || p.fetcher == nil || p.failures.fetch.Active() {
 		return markerwait.Stopped
 	}
 	end := p.pos.LastStableOffset

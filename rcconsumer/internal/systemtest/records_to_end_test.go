@@ -3,8 +3,10 @@ package systemtest
 import (
 	"context"
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"net"
+	"slices"
 	"strconv"
 	"sync"
 	"testing"
@@ -106,4 +108,109 @@ func TestRealRecordsToEndWaitsForAnOpenTransaction(t *testing.T) {
 		values = append(values, string(r.Value))
 	}
 	require.Equal(t, []string{"committed"}, values)
+}
+
+// The handler is slower than the producer, which stops after 6 s. So the cleaner replaces many unread records with ones beyond the end.
+func TestRealSlowLoadBesideTheCleanerMatchesItsLedger(t *testing.T) {
+	const keys, valueBytes = 1000, 10_000
+	c := kafkatest.Real(t, kafkatest.Config{Settings: map[string]string{"log.cleaner.backoff.ms": "100"}})
+	topic := c.Topic(t, kafkatest.BusyCleanerTopic())
+	producer := c.Client(t, kgo.DefaultProduceTopic(topic), kgo.ProducerBatchCompression(kgo.NoCompression()), kgo.ProducerLinger(0))
+	write := func(key int) int64 {
+		r, err := producer.ProduceSync(t.Context(), &kgo.Record{Key: []byte(strconv.Itoa(key)), Value: make([]byte, valueBytes)}).First()
+		assert.NoError(t, err)
+		return r.Offset
+	}
+	ledger := make(map[string]int64) // as of the call
+	for key := range keys {
+		ledger[strconv.Itoa(key)] = write(key)
+	}
+
+	var producing sync.WaitGroup
+	defer producing.Wait()
+	producing.Go(func() {
+		random := rand.New(rand.NewPCG(1, 1))
+		for began, tick := time.Now(), time.Tick(2*time.Millisecond); time.Since(began) < 6*time.Second; <-tick {
+			write(random.IntN(keys))
+		}
+	})
+
+	consumer := rctest.NewConsumer(t, c, kgo.ConsumeTopics(topic), rcconsumer.PrefetchBytes(1<<20))
+	cache, onlyLater := make(map[string]int64), 0
+	for r, err := range consumer.RecordsToEnd(t.Context()) {
+		require.NoError(t, err)
+		if _, known := cache[string(r.Key)]; !known && r.Offset >= keys {
+			onlyLater++
+		}
+		cache[string(r.Key)] = r.Offset
+		time.Sleep(4 * time.Millisecond) // the handler
+	}
+	maps.DeleteFunc(ledger, func(key string, offset int64) bool {
+		cached, known := cache[key]
+		return known && cached >= offset
+	})
+	t.Logf("%d keys only from later records", onlyLater)
+	require.Empty(t, slices.Collect(maps.Keys(ledger)), "wrong keys")
+	require.Positive(t, onlyLater, "the cleaner has not interfered")
+}
+
+// The transaction begins during the load, and stays open.
+func TestRealSlowLoadWaitsForNoLaterTransaction(t *testing.T) {
+	c := kafkatest.Real(t, kafkatest.Config{})
+	topic := c.Topic(t, kafkatest.TopicConfig{Config: map[string]string{"cleanup.policy": "compact"}})
+	keyed := kafkatest.Batch{Records: []kafkatest.Record{{Key: []byte("a"), Value: []byte("1")}, {Key: []byte("b"), Value: []byte("2")}}}
+	c.Produce(t, topic, 0, keyed)
+	writer := c.Producer(t, kafkatest.ProducerConfig{TransactionalID: kafkatest.Name(t)})
+	ctx, cancel := context.WithTimeout(t.Context(), kafkatest.Timeout/2) // the transaction's timeout is later
+	defer cancel()
+	for r, err := range rctest.NewConsumer(t, c, kgo.ConsumeTopics(topic)).RecordsToEnd(ctx) {
+		require.NoError(t, err)
+		time.Sleep(time.Second) // the handler
+		if r.Offset == 1 {
+			writer.Produce(t, topic, 0, keyed)
+		}
+	}
+	writer.Abort(t)
+}
+
+// The producers of 23 partitions are faster than the handler.
+func TestRealBacklogIsLoadedBesideBusyPartitions(t *testing.T) {
+	const partitions, backlog = 24, 10_000
+	c := kafkatest.Real(t, kafkatest.Config{})
+	topic := c.Topic(t, kafkatest.TopicConfig{Partitions: partitions})
+	producer := c.Client(t, kgo.DefaultProduceTopic(topic), kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.ProducerBatchMaxBytes(20_000),
+		kgo.ProducerBatchCompression(kgo.NoCompression()))
+	write := func(partition int32, records int) {
+		for range records {
+			producer.Produce(t.Context(), &kgo.Record{Partition: partition, Value: make([]byte, 1000)}, nil)
+		}
+	}
+	write(0, backlog)
+	require.NoError(t, producer.Flush(t.Context()))
+
+	ctx, stop := context.WithTimeout(t.Context(), kafkatest.Timeout)
+	var producing sync.WaitGroup
+	defer producing.Wait()
+	defer stop()
+	producing.Go(func() {
+		for tick := time.Tick(20 * time.Millisecond); ctx.Err() == nil; <-tick {
+			for id := range int32(partitions - 1) {
+				write(id+1, 3)
+			}
+		}
+	})
+
+	began, read, others := time.Now(), 0, 0
+	for r, err := range rctest.NewConsumer(t, c, kgo.ConsumeTopics(topic)).RecordsToEnd(ctx) {
+		require.NoError(t, err)
+		if r.Partition > 0 {
+			others++
+		}
+		read++
+		if read%10 == 0 {
+			time.Sleep(5 * time.Millisecond) // the handler
+		}
+	}
+	t.Logf("%v, with %d records of the other partitions", time.Since(began), others)
+	require.Less(t, others, backlog)
 }
