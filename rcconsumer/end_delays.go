@@ -3,6 +3,7 @@ package rcconsumer
 import (
 	"context"
 	"fmt"
+	"strings"
 	"time"
 
 	"example.com/readcommitted/internal/txns"
@@ -18,7 +19,7 @@ type blockedOffset struct {
 	lso int64
 }
 
-// A load logs what keeps it from its end after slowEndWarning, and then at each slowEndRepeat.
+// A load logs what has kept it from its end for slowEndWarning, and then at each slowEndRepeat.
 const slowEndWarning, slowEndRepeat = 10 * time.Second, time.Minute
 
 // blocker describes the transaction at an LSO in parentheses, or returns "".
@@ -34,7 +35,10 @@ func (w *endWatch) describe(e partitionEnd) string {
 	pos := progress.Position
 	s := fmt.Sprintf("topic %s partition %d is at offset %d of %d", e.p.Key().Topic, e.p.Key().Partition, pos.Next, progress.End)
 	if progress.End > e.offset {
-		s += fmt.Sprintf(", because compaction may have overtaken the read, whose end was %d (if the topic is not compacted, grant DESCRIBE_CONFIGS)", e.offset)
+		s += fmt.Sprintf(", because compaction may have overtaken the read, whose end was %d", e.offset)
+		if w.c.markers.hidden.Load() { // their gaps look like compaction
+			s += " (if the topic is not compacted, grant DESCRIBE_CONFIGS)"
+		}
 	}
 	if e.isBlockedAt(pos) {
 		s += fmt.Sprintf(", and an open transaction begins at offset %d%s", pos.LastStableOffset, w.blocker(e.p, pos.LastStableOffset))
@@ -46,13 +50,15 @@ func (w *endWatch) describe(e partitionEnd) string {
 // may be waiting for a silent broker.
 func (w *endWatch) warnOfDelays() (stop func()) {
 	var warnedAt time.Time
-	return notify.Repeat(slowEndWarning, time.Second, func() {
-		if time.Since(warnedAt) < slowEndRepeat {
-			return
-		}
-		if reason := w.reasonForDelay(); reason != "" {
+	undelayedAt := time.Now()
+	return notify.Repeat(time.Second, time.Second, func() {
+		switch reason := w.reasonForDelay(); {
+		case reason == "":
+			undelayedAt = time.Now()
+		case time.Since(undelayedAt) >= slowEndWarning && time.Since(warnedAt) >= slowEndRepeat:
 			warnedAt = time.Now()
-			w.c.report.warnAlways("end", "a read to the end is delayed", "reason", reason)
+			reasons := append([]string{reason}, w.c.Health().Reasons...) // only those say why a Fetch fails
+			w.c.report.warnAlways("end", "a read to the end is delayed", "reason", strings.Join(reasons, "; "))
 		}
 	})
 }

@@ -20,8 +20,8 @@ const (
 	endLookups
 )
 
-// maxEndRequests is above 1, because kgo may send the next Metadata request to a broker that responds.
-const maxEndRequests = 4
+// maxEndRequests leaves room for Metadata requests that reach a broker that responds, beside those that wait for a silent one.
+const maxEndRequests = 16
 
 // send calls request once its target has room, unless stopped is closed first.
 func (r *endRequests) send(target endTarget, stopped <-chan struct{}, request func() error) error {

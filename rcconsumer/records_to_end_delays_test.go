@@ -55,6 +55,24 @@ func TestPartitionsPastTheirEndsGiveWayToTheFirstLoad(t *testing.T) {
 	})
 }
 
+// Partition 1 gets a record after it has given way for over 30 s, so that no request watches its end any more.
+func TestPartitionThatGivesWayIsNotCaughtUpOnOldEnds(t *testing.T) {
+	rctest.WithEnv(t, 2, 2, func(t *testing.T, env *rctest.Env) {
+		env.Stub(0, rctest.BatchesOf(1500, 1, 20_000, batchtest.None)...)
+		other := env.Stub(1)
+		c := env.Consumer(kgo.ConsumeTopics(rctest.Topic), quiet())
+		_, err := readToEnd(t, c, func(r *kgo.Record) {
+			env.Sleep(35 * time.Millisecond)
+			if r.Partition == 0 && (r.Offset == 20 || r.Offset == 1030) {
+				env.AppendLog(other, batchtest.Data(other.HW, other.HW))
+			}
+			pos, _ := c.Position(rctest.Topic, 1)
+			require.False(t, r.Offset > 1040 && pos.Next < 2 && pos.CaughtUp())
+		})
+		require.NoError(t, err)
+	})
+}
+
 func TestPartitionsPastTheirEndsGoOnWhileALoadOnlyWaits(t *testing.T) {
 	for name, block := range map[string]func(*rctest.Env){
 		"transaction":  func(*rctest.Env) {},
@@ -91,7 +109,7 @@ func TestAbandonedLoadsPileUpNoGoroutines(t *testing.T) {
 		c := env.Consumer(kgo.ConsumeTopics(rctest.Topic), quiet())
 		before := runtime.NumGoroutine()
 		for range 500 {
-			loadFor(t, c, 20*time.Millisecond)
+			_ = loadFor(t, c, 20*time.Millisecond)
 		}
 		require.Less(t, runtime.NumGoroutine()-before, 100)
 	})
@@ -111,7 +129,7 @@ func TestDelayedLoadLogsItsReason(t *testing.T) {
 			lines int
 		}{{9 * time.Second, 0}, {12 * time.Second, 1}, {75 * time.Second, 2}} {
 			before := len(log.Lines())
-			loadFor(t, c, test.wait)
+			require.ErrorContains(t, loadFor(t, c, test.wait), "an open transaction")
 			require.Len(t, log.Lines()[before:], test.lines, test.wait)
 		}
 		require.Contains(t, log.Lines()[0], "an open transaction begins at offset 1")
@@ -130,39 +148,51 @@ func (w logWriter) Write(line []byte) (int, error) {
 	return len(line), nil
 }
 
-func TestLoadBesideASilentBrokerLogsInTime(t *testing.T) {
-	for name, hang := range map[string]func(*rctest.Env){
-		"ListOffsets": func(env *rctest.Env) { env.HangListOffsets = map[int32]bool{0: true} },
-		"Fetch":       func(env *rctest.Env) { env.DisconnectFetch[0] = true },
+func TestLoadBesideAFailingBrokerLogsInTime(t *testing.T) {
+	for want, fail := range map[string]func(*rctest.Env){
+		"not known yet|ListOffsets": func(env *rctest.Env) { env.HangListOffsets = map[int32]bool{0: true} },
+		"offset 0 of 1; .*broker 0": func(env *rctest.Env) { env.DisconnectFetch[0] = true },
 	} {
-		t.Run(name, func(t *testing.T) {
+		t.Run(want, func(t *testing.T) {
 			rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 				env.Stub(0, batchtest.Data(0, 0))
-				env.Update(func() { hang(env) })
+				env.Update(func() { fail(env) })
 				var log rctest.WarningLog
-				loadFor(t, env.Consumer(rctest.StartAt(0), kgo.WithLogger(&log)), 12*time.Second)
-				require.Contains(t, log.Lines(), "a read to the end is delayed")
+				err := loadFor(t, env.Consumer(rctest.StartAt(0), rcconsumer.WithSlog(slogInto(&log))), 12*time.Second)
+				require.Regexp(t, want, err)
+				require.Regexp(t, "a read to the end is delayed.*("+want+")", strings.Join(log.Lines(), ""))
 			})
 		})
 	}
 }
 
 // loadFor runs a load that does not end in time.
-func loadFor(t *testing.T, c *rcconsumer.Consumer, timeout time.Duration) {
+func loadFor(t *testing.T, c *rcconsumer.Consumer, timeout time.Duration) (last error) {
 	ctx, cancel := context.WithTimeout(t.Context(), timeout)
 	defer cancel()
-	var last error
 	for _, err := range c.RecordsToEnd(ctx) {
 		last = err
 	}
 	require.ErrorIs(t, last, context.DeadlineExceeded)
+	return last
 }
 
+// Old gaps move the end a little, because a slow producer writes meanwhile.
 func TestLoadOfABacklogLogsNothing(t *testing.T) {
 	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
-		env.Stub(0, rctest.SingleRecordBatches(0, 29)...)
+		env.EnableCompaction()
+		stub := env.Stub(0)
+		for i := range int64(200) {
+			env.AppendLog(stub, batchtest.Data(2*i, 2*i))
+		}
+		env.AppendLog(stub, rctest.SingleRecordBatches(400, 419)...)
 		var log rctest.WarningLog
-		_, err := readToEnd(t, env.Consumer(kgo.ConsumeTopics(rctest.Topic), kgo.WithLogger(&log)), func(*kgo.Record) { env.Sleep(time.Second) })
+		_, err := readToEnd(t, env.Consumer(append(batchByBatch(), kgo.WithLogger(&log))...), func(r *kgo.Record) {
+			env.Sleep(100 * time.Millisecond)
+			if r.Offset%20 == 0 {
+				env.AppendLog(stub, batchtest.Data(stub.HW, stub.HW))
+			}
+		})
 		require.NoError(t, err)
 		require.Empty(t, log.Lines())
 	})

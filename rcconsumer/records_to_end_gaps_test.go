@@ -145,6 +145,42 @@ func TestRecordsToEndEndsAtABusyTailWithHiddenMarkers(t *testing.T) {
 	}
 }
 
+// The record at 150 is replaced beyond the end of 200. It is so near that end that the partition counts as live.
+func TestGapBelowTheKnownTailCountsWithHiddenMarkers(t *testing.T) {
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
+		env.EnableCompaction()
+		withoutWriteTxnMarkers(env)
+		stub := env.Stub(0, rctest.SingleRecordBatches(0, 199)...)
+		records, err := readToEnd(t, env.Consumer(batchByBatch()...), func(r *kgo.Record) {
+			env.Sleep(100 * time.Millisecond)
+			if r.Offset == 0 {
+				env.ReplaceLog(stub, 0, rctest.SingleRecordBatches(0, 149), rctest.SingleRecordBatches(151, 299))
+			}
+		})
+		require.NoError(t, err)
+		require.EqualValues(t, 299, records[len(records)-1].Offset)
+	})
+}
+
+// The end is 20, and the record at 5 was replaced beyond it.
+func TestRecordsToEndRemembersAGapAfterRetention(t *testing.T) {
+	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
+		env.EnableCompaction()
+		stub := env.Stub(0, rctest.SingleRecordBatches(0, 19)...)
+		records, err := readToEnd(t, env.Consumer(batchByBatch()...), func(r *kgo.Record) {
+			env.Sleep(100 * time.Millisecond)
+			switch r.Offset {
+			case 0:
+				env.ReplaceLog(stub, 0, rctest.SingleRecordBatches(0, 4), rctest.SingleRecordBatches(6, 39))
+			case 8:
+				env.Update(func() { stub.Start = 14 })
+			}
+		})
+		require.NoError(t, err)
+		require.EqualValues(t, 39, records[len(records)-1].Offset)
+	})
+}
+
 // The end has moved from 20 to 40, and then an unclean leader has only 30 offsets.
 func TestRecordsToEndFailsOnceIfAMovedEndIsLost(t *testing.T) {
 	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {

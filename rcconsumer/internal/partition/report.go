@@ -43,7 +43,7 @@ func (p *State) Snapshot() Snapshot {
 		TopicID: p.topicID.ID(), Leader: p.leader, LeaderEpoch: p.leaderEpoch, Revoked: p.group.revoked(), Lost: p.group.lost(), Closed: p.closed,
 	}
 	s.AtRecentLSO = p.reachedRecentLSOLocked()
-	if !p.queue.Deliverable() && !p.Paused() {
+	if !p.queue.Deliverable() && !p.isPausedByUser() { // the application does not know that a partition gives way
 		s.EndsOutdated = p.outdatedLocked()
 		s.FetchDeferred = p.fetcher != nil && p.fetcher.Deferred()
 	}

@@ -26,6 +26,7 @@ type Target struct {
 	// Confirms is set if the request only confirms the gap at the start of the previous response.
 	Confirms bool
 
+	knownLSO     int64  // when it was sent; at most 0 if unknown, as for read-ahead
 	gen          uint64 // of the cursor; a response to another is stale
 	backlog      bool   // the fetch offset is below the end offset
 	live         bool   // it is at or near the end offset
@@ -98,7 +99,8 @@ func (p *State) offerLocked(broker int32, now time.Time, plan *fetchsched.Plan) 
 	p.planned = true
 	return Target{
 		Partition: p, gen: p.cursor.Gen(), Offset: p.cursor.Offset(), Epoch: p.leaderEpoch, TopicID: p.topicID.ID(),
-		Lag: max(0, p.pos.HighWatermark-p.cursor.Offset()), Earned: snap.Earned, looksAhead: snap.LookAhead, backlog: snap.Backlog, live: snap.Live,
+		Lag: max(0, p.pos.HighWatermark-p.cursor.Offset()), Earned: snap.Earned, knownLSO: p.pos.LastStableOffset,
+		looksAhead: snap.LookAhead, backlog: snap.Backlog, live: snap.Live,
 		MaxBytes: p.maxBytesLocked(), fromFollower: p.leader != broker, OmitRack: p.leader == broker && (p.readReplica.Suspended(now) || snap.LookAhead || plan.Peek()),
 		Confirms: p.cursor.Wait().ConfirmationBytes() > 0, mayBeIdle: p.mayBeIdleLocked(), TurnBytes: p.turnBytesLocked(), atEnd: snap.Live && !snap.EndUnknown,
 	}, Selected

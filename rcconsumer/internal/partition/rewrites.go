@@ -1,6 +1,10 @@
 package partition
 
-import "slices"
+import (
+	"slices"
+
+	"example.com/readcommitted/batchdecode"
+)
 
 // The log cleaner removes a key's record once a later one exists. If that one is beyond the end of a load, the load lacks
 // the key, although the key has existed all along. The removal leaves an offset gap, and the cleaner never passes the
@@ -35,10 +39,17 @@ func (rs rewrites) extend(end int64) int64 {
 	return end
 }
 
+// shorten ends all ranges at or below end.
+func (rs rewrites) shorten(end int64) {
+	for i := range rs {
+		rs[i].end = min(rs[i].end, end)
+	}
+}
+
 // noteGapLocked follows a response that begins at first, and lacks a record for some offset.
 func (p *State) noteGapLocked(pr *Response, first int64) {
 	// If markers are hidden, a gap follows each transaction, and even a load at the tail would never be at its end.
-	if pr.Target.live && p.markerAccessLocked().Hidden {
+	if p.markerAccessLocked().Hidden && pr.hasOnlyNewRecords() {
 		return
 	}
 	end := pr.Part.LastStableOffset
@@ -48,12 +59,16 @@ func (p *State) noteGapLocked(pr *Response, first int64) {
 	p.load.rewrites.add(rewrite{first, end}, p.pos.Next)
 }
 
+// hasOnlyNewRecords reports whether all records have become stable since the latest end offsets before the request. The cleaner
+// has had no time for those.
+func (pr *Response) hasOnlyNewRecords() bool {
+	first, _, err := batchdecode.NextUnchecked(pr.Part.RecordBatches)
+	return err == nil && 0 < pr.Target.knownLSO && pr.Target.knownLSO <= first.BaseOffset()
+}
+
 // ShortenRewrites follows a truncation of the log to end. Later loads would otherwise wait for the lost offsets.
 func (p *State) ShortenRewrites(end int64) {
 	p.lockPassive()
 	defer p.unlock()
-	for i := range p.load.rewrites {
-		r := &p.load.rewrites[i]
-		r.end = min(r.end, end)
-	}
+	p.load.rewrites.shorten(end)
 }
