@@ -1,7 +1,6 @@
 package rcworker
 
 import (
-	"cmp"
 	"context"
 	"log/slog"
 	"slices"
@@ -16,18 +15,13 @@ import (
 
 // logger writes the worker's warnings.
 type logger struct {
-	// At most one of these is set.
-	slog *slog.Logger
-	kgo  kgo.Logger
+	opts *rcconsumer.Options
 
 	retries, deadLetters, pollErrors, laterFailures, aborts, unsent frequentWarning
 }
 
 func newLogger(opts *rcconsumer.Options) *logger {
-	l := &logger{slog: ownValue[*slog.Logger](opts, "WithSlog")}
-	if l.slog == nil {
-		l.kgo = kgovalue.WithLogger.Of(opts)
-	}
+	l := &logger{opts: opts}
 	l.retries = frequentWarning{log: l, msg: "retrying a record"}
 	l.deadLetters = frequentWarning{log: l, msg: "a record goes to the dead-letter topic"}
 	l.pollErrors = frequentWarning{log: l, msg: "the consumer continues after an error"}
@@ -42,12 +36,7 @@ func (l *logger) warn(msg string, keyvals ...any) {
 }
 
 func (l *logger) warnContext(ctx context.Context, msg string, keyvals ...any) {
-	switch {
-	case l.kgo == nil:
-		cmp.Or(l.slog, slog.Default()).WarnContext(ctx, msg, keyvals...)
-	case l.kgo.Level() >= kgo.LogLevelWarn:
-		l.kgo.Log(kgo.LogLevelWarn, msg, keyvals...)
-	}
+	kgovalue.Warn(ctx, l.opts, msg, keyvals...)
 }
 
 // flush ends a reportInterval.
@@ -59,7 +48,7 @@ func (l *logger) flush() {
 
 // consumerOptions gives the consumer a logger if the application has not.
 func (l *logger) consumerOptions() []kgo.Opt {
-	if l.slog != nil || l.kgo != nil {
+	if ownValue[*slog.Logger](l.opts, "WithSlog") != nil || kgovalue.WithLogger.Of(l.opts) != nil {
 		return nil
 	}
 	return []kgo.Opt{rcconsumer.WithSlog(slog.New(defaultWarnings{}))}
