@@ -63,7 +63,7 @@ linters:
         # The public API is enough to build a framework on the consumer.
         worker-uses-public-api:
           list-mode: lax
-          files: ["${config-path}/rcworker/**", "!$test"]
+          files: ["${config-path}/{rctable,rcworker}/**", "!$test"]
           allow:
             - example.com/readcommitted/internal/kgovalue$ # typed access to the public OptValue
             - example.com/readcommitted/internal/progress$ # the worker's own format, which rcc reads too

@@ -146,7 +146,7 @@ func TestManualOptionsExist(t *testing.T) {
 	t.Parallel()
 	declaration := regexp.MustCompile(`(?m)^(?:func |type |var |const |\t)([A-Z]\w*)`)
 	pages := readManualWithoutChangelog(t)
-	for pkg, dir := range map[string]string{"rcconsumer": "rcconsumer", "rckafkago": "rckafkago", "rcpostgres": "rcpostgres", "rcprom": "rcprom", "rcworker": "rcworker", "rckgo": "rckgo", "kgo": "rckgo"} {
+	for pkg, dir := range map[string]string{"rcconsumer": "rcconsumer", "rckafkago": "rckafkago", "rcpostgres": "rcpostgres", "rcprom": "rcprom", "rctable": "rctable", "rcworker": "rcworker", "rckgo": "rckgo", "kgo": "rckgo"} {
 		declared := captures(declaration, goSources(t, dir, false)...) // rckgo has all of kgo's names
 		qualified := regexp.MustCompile(`\b` + pkg + `\.([A-Z]\w*)`)
 		for _, page := range pages {

@@ -31,6 +31,8 @@ type UnmarkedTxn struct {
 	Interleaved bool
 	// Twice adds a second transaction without a marker, and with the other outcome. It takes another restart.
 	Twice bool
+	// OnTopic is called once Topic exists, and before its first record. It may be nil.
+	OnTopic func()
 
 	// [Cluster.LeaveUnmarked] sets the rest.
 
@@ -78,6 +80,9 @@ func (c *Cluster) LeaveUnmarked(t testing.TB, replica *localkafka.Node, txns ...
 		u.Topic = c.Topic(t, TopicConfig{Partitions: UnmarkedPartitions, Replication: 1})
 		for partition, broker := range [UnmarkedPartitions]int32{replica.ID(), other, other} {
 			c.Reassign(t, u.Topic, int32(partition), []int32{broker})
+		}
+		if u.OnTopic != nil {
+			u.OnTopic()
 		}
 		u.begin(t, c)
 	}

@@ -1,0 +1,192 @@
+package rctable_test
+
+import (
+	"context"
+	"maps"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kfake"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"example.com/readcommitted/internal/testkit/batchtest"
+	"example.com/readcommitted/internal/testkit/kafkatest"
+	"example.com/readcommitted/internal/txns"
+	"example.com/readcommitted/rcconsumer"
+	"example.com/readcommitted/rctable"
+)
+
+func TestRecreationReplacesAllKeys(t *testing.T) {
+	kafkatest.Virtual(t, kafkatest.Config{}, func(t *testing.T, c *kafkatest.Cluster) {
+		require.NoError(t, c.Fake().CreateTopic("prices", 1, nil))
+		c.Produce(t, "prices", 0, set("old", []byte("1")))
+		prices := open(t, "prices", c.Options()...)
+		consumer := prices.Consumer()
+		require.NoError(t, c.Fake().DeleteTopic("prices"))
+		awaitErr(t, prices, rctable.ErrStale)
+		require.Equal(t, 1, prices.Len())
+
+		require.NoError(t, c.Fake().CreateTopic("prices", 1, nil))
+		awaitErr(t, prices, nil)
+		require.Zero(t, prices.Len())
+		require.Same(t, consumer, prices.Consumer())
+	})
+}
+
+// The table has not seen the tombstone, which is among the deleted records. An open transaction delays the new load.
+func TestDeletedUnreadRecordsCauseASwapOfAllKeys(t *testing.T) {
+	withTopic(t, func(t *testing.T, c *kafkatest.Cluster, topic string) {
+		c.Produce(t, topic, 0, set("tea", []byte("3")))
+		prices := open(t, topic, c.Options()...)
+		endOutage := c.Interrupt(0, kafkatest.Outage{})
+		c.Produce(t, topic, 0, set("tea", nil))
+		c.Produce(t, topic, 0, set("milk", []byte("1")))
+		c.DeleteRecords(t, topic, 0, 2)
+		writer := c.Producer(t, kafkatest.ProducerConfig{TransactionalID: kafkatest.Name(t)})
+		writer.Produce(t, topic, 0, set("salt", []byte("2")))
+		endOutage()
+
+		kafkatest.Wait(t, "the new load", func(context.Context) (string, bool) {
+			pos, _ := prices.Consumer().Position(topic, 0)
+			return "", pos.Next == 3
+		})
+		require.Equal(t, map[string]string{"tea": "3"}, maps.Collect(prices.All()))
+		writer.Commit(t)
+		awaitValues(t, prices, map[string]string{"milk": "1", "salt": "2"})
+	})
+}
+
+func TestOutageIsNoErrorOfGet(t *testing.T) {
+	withTopic(t, func(t *testing.T, c *kafkatest.Cluster, topic string) {
+		prices := open(t, topic, c.Options()...)
+		endOutage := c.Interrupt(0, kafkatest.Outage{})
+		c.Produce(t, topic, 0, set("tea", []byte("3")))
+		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
+		defer cancel()
+		require.ErrorContains(t, prices.Sync(ctx), "unreachable")
+		require.NoError(t, prices.Err())
+		require.False(t, prices.Consumer().Health().Ready)
+
+		endOutage()
+		awaitValues(t, prices, map[string]string{"tea": "3"})
+	})
+}
+
+func TestTableIsStaleAtAnUnreadableBatch(t *testing.T) {
+	for name, test := range map[string]struct {
+		log, repair batchtest.Log
+		opts        []kgo.Opt
+	}{
+		"held":    {log: batchtest.Log{batchtest.Data(1, 1).Txn(7), batchtest.Data(2, 2).Txn(7).Epoch(1), batchtest.Commit(3, 7).Epoch(2)}},
+		"corrupt": {log: batchtest.Log{batchtest.Data(1, 1).Flip(65)}},
+		"held without a poll error": {
+			log: batchtest.Log{batchtest.Data(1, 1).Txn(7)}, repair: batchtest.Log{batchtest.Commit(2, 7)}, opts: []kgo.Opt{rcconsumer.RequireMarkers()},
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withTopic(t, func(t *testing.T, c *kafkatest.Cluster, topic string) {
+				appendToLog := c.ForgeLog(t, topic, nil, batchtest.Data(0, 0))
+				prices := open(t, topic, append(c.Options(), test.opts...)...)
+				appendToLog(test.log...)
+				awaitErr(t, prices, rctable.ErrStale)
+				for range 20 { // it lasts through the retries
+					time.Sleep(1300 * time.Millisecond)
+					_, found, err := prices.Get(string(batchtest.Key(0)))
+					require.True(t, found)
+					require.ErrorIs(t, err, rctable.ErrStale)
+				}
+				require.ErrorIs(t, prices.Sync(t.Context()), rctable.ErrStale)
+
+				if test.repair != nil {
+					appendToLog(test.repair...)
+					awaitErr(t, prices, nil)
+					require.Equal(t, 2, prices.Len())
+				}
+			})
+		})
+	}
+}
+
+func TestTableRecoversOnceItsACLIsBack(t *testing.T) {
+	withTopic(t, func(t *testing.T, c *kafkatest.Cluster, topic string) {
+		prices := open(t, topic, c.Options()...)
+		denial := c.Fake().Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.Fetch}, Err: kerr.TopicAuthorizationFailed, Count: -1})
+		kafkatest.Wait(t, "a denied Fetch", func(context.Context) (string, bool) { return "", len(prices.Consumer().Health().Reasons) > 0 })
+		c.Produce(t, topic, 0, set("tea", []byte("3")))
+		awaitErr(t, prices, kerr.TopicAuthorizationFailed)
+
+		denial.Remove()
+		awaitErr(t, prices, nil)
+		require.Equal(t, 1, prices.Len())
+	})
+}
+
+// The table may not read the coordinators' history at first.
+func TestRealHeldTableRecoversOnceTheOutcomeIsKnown(t *testing.T) {
+	c := securedCluster(t)
+	if !c.SkipsMarkers() {
+		t.Skip("this version writes the marker")
+	}
+	user, txn := c.User(t), &kafkatest.UnmarkedTxn{Commits: true}
+	var table *rctable.Table[string]
+	txn.OnTopic = func() {
+		c.Grant(t, user.Name, kafkatest.OnTopic(kmsg.ACLOperationRead, txn.Topic))
+		table = open(t, txn.Topic, loginOf(c, user)...)
+	}
+	c.LeaveUnmarked(t, c.Local().Node(2), txn)
+	valuesOf := func(records []kafkatest.Written) map[string]string {
+		values := make(map[string]string)
+		for _, r := range records {
+			values[r.Value] = r.Value
+		}
+		return values
+	}
+	awaitErr(t, table, rctable.ErrStale)
+	awaitValues(t, table, valuesOf(txn.Held())) // the other partitions go on
+	_, err := rctable.Open(t.Context(), txn.Topic, asText, append(loginOf(c, user), quiet())...)
+	require.ErrorContains(t, err, "held at")
+
+	c.Grant(t, user.Name, kafkatest.OnTopic(kmsg.ACLOperationRead, txns.StateTopic))
+	awaitErr(t, table, nil)
+	require.Equal(t, valuesOf(txn.All()), maps.Collect(table.All()))
+}
+
+// Its key has moved from partition 0 to 1. A new table then gets its old value, once a tombstone has expired.
+func TestRealAdviceMendsASpreadKey(t *testing.T) {
+	c := kafkatest.Real(t, kafkatest.Config{Settings: map[string]string{"log.cleaner.backoff.ms": "100"}})
+	config := kafkatest.BusyCleanerTopic()
+	config.Partitions = 2
+	config.Config["delete.retention.ms"] = "100"
+	topic := c.Topic(t, config)
+	var clock int64
+	write := func(partition int32, key string, value []byte) {
+		b := set(key, value)
+		clock = max(clock+1, time.Now().UnixMilli())
+		b.Timestamp = clock
+		c.Produce(t, topic, partition, b)
+	}
+	for _, key := range []string{"mended", "left"} {
+		write(0, key, []byte("old"))
+		write(1, key, []byte("new"))
+	}
+	write(0, "mended", nil)
+	write(1, "mended", []byte("new"))
+	require.Equal(t, map[string]string{"mended": "new", "left": "new"}, maps.Collect(open(t, topic, c.Options()...).All()))
+
+	write(1, "mended", nil)
+	write(1, "left", nil)
+	var loaded map[string]string
+	kafkatest.Wait(t, "the tombstones to expire", func(context.Context) (string, bool) {
+		for partition := range config.Partitions { // the cleaner needs new segments
+			write(partition, "filler", []byte("1"))
+		}
+		table := open(t, topic, c.Options()...)
+		defer table.Close()
+		loaded = maps.Collect(table.All())
+		return "", loaded["left"] == "old"
+	})
+	require.NotContains(t, loaded, "mended")
+}
