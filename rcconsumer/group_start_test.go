@@ -3,6 +3,7 @@ package rcconsumer_test
 import (
 	"context"
 	"errors"
+	"fmt"
 	"testing"
 	"time"
 
@@ -216,4 +217,23 @@ func TestAdjustFetchOffsetsErrorIsReturnedAndRetried(t *testing.T) {
 		require.Equal(t, rctest.OffsetRange(3, 8), rctest.ReadOffsets(t, c, 6))
 		require.Equal(t, []kgo.Offset{start, start, start}, seen)
 	})
+}
+
+// No record follows the start, so no transaction of the application would commit it.
+func TestSessionCommitsAnAdjustedStartInsideTheLog(t *testing.T) {
+	for start, want := range map[int64]int64{3: 3, 9: -1} {
+		t.Run(fmt.Sprint(start), func(t *testing.T) {
+			rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
+				env.Produce(rctest.Topic, 0, "a", "b", "c")
+				adjust := rctest.AdjustOffsets(func(starts map[string]map[int32]kgo.Offset) { starts[rctest.Topic][0] = rctest.Exactly(start) })
+				s := newSession(env, adjust, kgo.ConsumeResetOffset(kgo.NoResetOffset()), quiet())
+				ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+				defer cancel()
+				for ctx.Err() == nil {
+					require.Zero(t, s.PollFetches(ctx).NumRecords())
+				}
+				require.Equal(t, want, env.Committed(0))
+			})
+		})
+	}
 }

@@ -229,7 +229,7 @@ func TestRealHistoryMatchesTheLedger(t *testing.T) {
 	restart := func() {
 		h.aborting.Wait()
 		h.c.WaitEndOffsets(t, h.topic, h.partitions) // some versions write no marker to a partition without a leader
-		c.Restart(t, c.Local().Node(1+h.random.IntN(3)))
+		c.Restart(t, c.Local().Node(h.random.IntN(3)))
 		h.awaitBrokers()
 	}
 	revoke := func() {

@@ -43,16 +43,19 @@ func runReplayChild() bool {
 	return true
 }
 
+// replayedOffsets returns the sum of the commits of a group's replays.
+func replayedOffsets(ctx context.Context, c *kafkatest.Cluster, group, dead string) (sum int64) {
+	offsets, _ := c.Admin().FetchOffsets(ctx, group+".replay")
+	for _, o := range offsets[dead] {
+		sum += o.At
+	}
+	return sum
+}
+
 // replayProcess replays a group's letters in a child, and returns the lines that it has printed. If killAfter is
 // positive, it kills the child after that many lines and a commit. The full pipe blocks the handlers meanwhile.
 func replayProcess(t *testing.T, c *kafkatest.Cluster, group, dead string, killAfter int) (printed []string) {
-	committed := func(ctx context.Context) (sum int64) {
-		offsets, _ := c.Admin().FetchOffsets(ctx, group+".replay")
-		for _, o := range offsets[dead] {
-			sum += o.At
-		}
-		return sum
-	}
+	committed := func(ctx context.Context) int64 { return replayedOffsets(ctx, c, group, dead) }
 	before := committed(t.Context())
 	cmd := exec.CommandContext(t.Context(), os.Args[0])
 	cmd.Env = append(os.Environ(), fmt.Sprintf("%s=%s %s %s", replayChildEnv, c.Addrs()[0], group, dead), "GORACE=halt_on_error=1 atexit_sleep_ms=0")

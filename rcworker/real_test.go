@@ -43,7 +43,7 @@ const (
 func runChild() bool {
 	args := strings.Fields(os.Getenv(childEnv))
 	if len(args) == 0 {
-		return runReplayChild()
+		return runReplayChild() || runTransformReplayChild()
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM)
 	defer stop()

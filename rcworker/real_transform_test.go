@@ -104,8 +104,22 @@ func TestRealTransformsAreKilledFrozenAndStopped(t *testing.T) {
 }
 
 func (p *pipeline) requireEachOutputOnceAndInOrder(inputs map[recordID]string) {
+	want, got := p.offsetsOfInputsAndOutputs(inputs)
+	require.Equal(p.t, want, got)
+}
+
+func (p *pipeline) requireEachOutputOnce(inputs map[recordID]string) {
+	want, got := p.offsetsOfInputsAndOutputs(inputs)
+	for _, offsets := range got {
+		slices.Sort(offsets)
+	}
+	require.Equal(p.t, want, got)
+}
+
+// offsetsOfInputsAndOutputs returns the inputs' offsets by partition: in their own order, and in that of their outputs.
+func (p *pipeline) offsetsOfInputsAndOutputs(inputs map[recordID]string) (want, got map[int32][]int64) {
 	byOffset := func(a, b recordID) int { return cmp.Compare(a.offset, b.offset) }
-	want, got := map[int32][]int64{}, map[int32][]int64{}
+	want, got = map[int32][]int64{}, map[int32][]int64{}
 	for _, id := range slices.SortedFunc(maps.Keys(inputs), byOffset) {
 		want[id.partition] = append(want[id.partition], id.offset)
 	}
@@ -119,5 +133,5 @@ func (p *pipeline) requireEachOutputOnceAndInOrder(inputs map[recordID]string) {
 		got[id.partition] = append(got[id.partition], id.offset)
 	}
 	p.t.Logf("%d inputs, %d outputs", len(inputs), len(outputs))
-	require.Equal(p.t, want, got)
+	return want, got
 }

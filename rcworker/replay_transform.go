@@ -1,0 +1,67 @@
+package rcworker
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"sync/atomic"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"example.com/readcommitted/internal/kgovalue"
+	"example.com/readcommitted/rcconsumer"
+)
+
+// This file has what the replay of a Transform needs beside that of a handler.
+
+// abortEarlierReplay loads the producer ID. That aborts the transaction of a killed replay, which would hold back the last stable offsets.
+func abortEarlierReplay(ctx context.Context, c *rcconsumer.Consumer) error {
+	if _, _, err := c.Kgo().ProducerID(ctx); err != nil {
+		return fmt.Errorf("the transactional ID %q (for its ACL, see docs/security.md#acls): %w", kgovalue.TransactionalID.Of(c), err)
+	}
+	return nil
+}
+
+// offsetsRetention is Kafka's default for offsets.retention.minutes.
+const offsetsRetention = 7 * 24 * time.Hour
+
+// checkExpiry refuses letters that a replay may have transformed, whose commit has expired since.
+func (r *replay) checkExpiry(ctx context.Context, admin *kadm.Client) error {
+	recent, err := r.list(ctx, func(ctx context.Context, topics ...string) (kadm.ListedOffsets, error) {
+		return admin.ListOffsetsAfterMilli(ctx, time.Now().Add(-offsetsRetention).UnixMilli(), topics...)
+	})
+	commits, commitsErr := admin.FetchOffsets(ctx, r.group)
+	if err := cmp.Or(err, commitsErr); err != nil && !errors.Is(err, kerr.GroupIDNotFound) {
+		return fmt.Errorf("checking the commits of %s: %w", r.group, err)
+	}
+	for id, first := range recent {
+		if commit, ok := commits.Lookup(r.topic, id); (!ok || commit.At < 0) && r.logStarts[id].Offset < first.Offset {
+			return fmt.Errorf("partition %d has letters that are over a week old, and %s has no commit; if that has expired, their outputs would repeat. "+
+				"Pass the time at which the last complete replay began, or time.Unix(0, 0) if there was none", id, r.group)
+		}
+	}
+	return nil
+}
+
+// inputToLimit returns atLimit as an input without outputs, or nothing if the commit gets to the limit anyway. A session commits
+// past markers only up to the next polled record, which is never committed if it is too new.
+//
+// first is the offset of the poll's first letter, and previousEnd follows the last one of the partition's previous poll.
+func (w *Worker) inputToLimit(atLimit *kgo.Record, first, previousEnd int64) []*kgo.Record {
+	limit := atLimit.Offset + 1
+	pos, _ := w.consumer.Position(atLimit.Topic, atLimit.Partition)
+	// After a new assignment, the polls start over below previousEnd. An empty partition has the limit 0.
+	hasReachedLimit := max(limit, 1) <= previousEnd && previousEnd <= first
+	if pos.Committed >= limit || hasReachedLimit {
+		return nil
+	}
+	settle(atLimit, new(atomic.Int64)) // so that it reaches neither the transform nor a count
+	return []*kgo.Record{atLimit}
+}
+
+// isInputToLimit recognizes the result of inputToLimit, because every polled letter has a leader epoch.
+func (w *Worker) isInputToLimit(r *kgo.Record) bool { return w.replay != nil && r.LeaderEpoch < 0 }
