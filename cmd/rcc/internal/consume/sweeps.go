@@ -17,7 +17,7 @@ type sweeps struct {
 // Each partitionsPerStep partitions add sweepStep to the time between two sweeps. Fewer get one after each poll.
 const (
 	partitionsPerStep = 100
-	sweepStep         = 2 * time.Millisecond
+	sweepStep         = 8 * time.Millisecond
 )
 
 // afterPoll reports whether a sweep must follow now.
