@@ -47,16 +47,10 @@ func (r *replay) checkExpiry(ctx context.Context, admin *kadm.Client) error {
 	return nil
 }
 
-// inputToLimit returns atLimit as an input without outputs, or nothing if the commit gets to the limit anyway. A session commits
-// past markers only up to the next polled record, which is never committed if it is too new.
-//
-// first is the offset of the poll's first letter, and previousEnd follows the last one of the partition's previous poll.
-func (w *Worker) inputToLimit(atLimit *kgo.Record, first, previousEnd int64) []*kgo.Record {
-	limit := atLimit.Offset + 1
-	pos, _ := w.consumer.Position(atLimit.Topic, atLimit.Partition)
-	// After a new assignment, the polls start over below previousEnd. An empty partition has the limit 0.
-	hasReachedLimit := max(limit, 1) <= previousEnd && previousEnd <= first
-	if pos.Committed >= limit || hasReachedLimit {
+// inputToLimit returns atLimit as an input without outputs, unless the commit has passed it. A session commits past
+// markers only up to the next polled record, which is never committed if it is too new.
+func (w *Worker) inputToLimit(atLimit *kgo.Record) []*kgo.Record {
+	if pos, _ := w.consumer.Position(atLimit.Topic, atLimit.Partition); pos.Committed > atLimit.Offset {
 		return nil
 	}
 	settle(atLimit, new(atomic.Int64)) // so that it reaches neither the transform nor a count
