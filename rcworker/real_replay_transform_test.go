@@ -49,7 +49,7 @@ func (s letterService) config(rejected float64, each time.Duration) rcworker.Con
 
 func (s letterService) options(instance string) []kgo.Opt {
 	return append(slices.Clone(protocols[s.protocol]),
-		kgo.SeedBrokers(s.broker), kgo.ConsumeTopics(s.topic), kgo.ConsumerGroup(s.topic), kgo.TransactionalID(s.topic+instance),
+		kgo.SeedBrokers(s.broker), kgo.ConsumeTopics(s.topic), kgo.ConsumerGroup(s.topic), kgo.TransactionalID(s.topic+"-pod"+instance),
 		kgo.TransactionTimeout(realTransactionTimeout), kgo.SessionTimeout(6*time.Second), kgo.HeartbeatInterval(500*time.Millisecond),
 		kgo.WithLogger(kgo.BasicLogger(os.Stderr, kgo.LogLevelError, nil)))
 }

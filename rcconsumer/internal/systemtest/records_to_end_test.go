@@ -110,7 +110,7 @@ func TestRealRecordsToEndWaitsForAnOpenTransaction(t *testing.T) {
 	require.Equal(t, []string{"committed"}, values)
 }
 
-// The handler is slower than the producer, which stops after 12 s. So the cleaner replaces many unread records with ones beyond the end.
+// The handler is slower than the producer, which stops after 16 s. So the cleaner replaces many unread records with ones beyond the end.
 func TestRealSlowLoadBesideTheCleanerMatchesItsLedger(t *testing.T) {
 	const keys, valueBytes = 1000, 10_000
 	c := kafkatest.Real(t, kafkatest.Config{Settings: map[string]string{"log.cleaner.backoff.ms": "100"}})
@@ -130,8 +130,8 @@ func TestRealSlowLoadBesideTheCleanerMatchesItsLedger(t *testing.T) {
 	defer producing.Wait()
 	producing.Go(func() {
 		random := rand.New(rand.NewPCG(1, 1))
-		for began, tick := time.Now(), time.Tick(2*time.Millisecond); time.Since(began) < 12*time.Second; <-tick {
-			write(random.IntN(keys))
+		for began, tick := time.Now(), time.Tick(2*time.Millisecond); time.Since(began) < 16*time.Second; <-tick {
+			write(random.IntN(2 * keys)) // the new keys make the log grow
 		}
 	})
 
