@@ -41,100 +41,9 @@ func (h *anomalyHook) seen() []rcconsumer.Anomaly {
 	return slices.Clone(h.all)
 }
 
-type anomalyCase struct {
-	name              string
-	log               batchtest.Log
-	aborted           []kmsg.FetchResponseTopicPartitionAbortedTransaction
-	maxBatches        int
-	trustsList        bool // by default, the consumer would be right or stop
-	want              []int64
-	next              int64
-	anomaly           rcconsumer.Anomaly
-	wantBeforeFailure []int64 // offsets returned before the error under AnomalyFail
-}
-
-func (c *anomalyCase) option() kgo.Opt {
-	if c.trustsList {
-		return trustList
-	}
-	return kgo.WithHooks()
-}
-
-// anomalyCases returns logs that contradict the aborted transactions in the
-// response. Sources: AutoMQ/automq#754 and nisshi-io/nisshi#689 (missing
-// transactions), KAFKA-7866 and linkedin/kafka#267 (stale and duplicate ones).
-func anomalyCases() []anomalyCase {
-	entry := func(kind string) rcconsumer.Anomaly {
-		return rcconsumer.Anomaly{Kind: kind, Topic: rctest.Topic, Offset: 2, ProducerID: 1}
-	}
-	leaked := entry(rcconsumer.AnomalyKindLeaked)
-	leaked.MarkerOffset = 4
-	return []anomalyCase{
-		{
-			name: "missing",
-			log: batchtest.Log{
-				batchtest.Data(0, 1), batchtest.Data(2, 3).Txn(1), batchtest.Abort(4, 1), batchtest.Data(5, 5),
-			},
-			aborted: batchtest.Aborted(), want: []int64{0, 1, 5}, next: 6,
-			anomaly: entry(rcconsumer.AnomalyKindMissing), wantBeforeFailure: []int64{0, 1},
-		},
-		{
-			name: "contradicted",
-			log: batchtest.Log{
-				batchtest.Data(0, 1), batchtest.Data(2, 3).Txn(1), batchtest.Commit(4, 1), batchtest.Data(5, 5),
-			},
-			aborted: batchtest.Aborted(1, 2), want: []int64{0, 1, 2, 3, 5}, next: 6,
-			anomaly: entry(rcconsumer.AnomalyKindContradicted), wantBeforeFailure: []int64{0, 1},
-		},
-		{
-			name: "duplicate",
-			log: batchtest.Log{
-				batchtest.Data(0, 1), batchtest.Data(2, 3).Txn(1), batchtest.Abort(4, 1), batchtest.Data(5, 5),
-			},
-			aborted: batchtest.Aborted(1, 2, 1, 2), want: []int64{0, 1, 5}, next: 6,
-			anomaly: entry(rcconsumer.AnomalyKindDuplicate),
-		},
-		{
-			name: "missing, in several responses",
-			log: batchtest.Log{
-				batchtest.Data(0, 1), batchtest.Data(2, 3).Txn(1), batchtest.Abort(4, 1), batchtest.Data(5, 5),
-			},
-			maxBatches: 1, want: []int64{0, 1, 5}, next: 6,
-			anomaly: entry(rcconsumer.AnomalyKindMissing), wantBeforeFailure: []int64{0, 1},
-		},
-		{
-			name: "leaked", trustsList: true,
-			log: batchtest.Log{
-				batchtest.Data(0, 1), batchtest.Data(2, 3).Txn(1), batchtest.Abort(4, 1), batchtest.Data(5, 5),
-			},
-			aborted: batchtest.Aborted(), maxBatches: 1, want: []int64{0, 1, 2, 3, 5}, next: 6,
-			anomaly: leaked, wantBeforeFailure: []int64{0, 1, 2, 3},
-		},
-		{
-			name: "unmarked", trustsList: true, log: twoEpochs(batchtest.Commit), want: []int64{0, 1, 2, 3, 5}, next: 6,
-			anomaly: entry(rcconsumer.AnomalyKindUnmarked), wantBeforeFailure: []int64{0, 1, 2, 3},
-		},
-		{
-			name: "unmarked, in several responses", trustsList: true, log: twoEpochs(batchtest.Commit), maxBatches: 1, want: []int64{0, 1, 2, 3, 5}, next: 6,
-			anomaly: entry(rcconsumer.AnomalyKindUnmarked), wantBeforeFailure: []int64{0, 1, 2, 3},
-		},
-		{
-			name: "unmarked, before an abort", trustsList: true, log: twoEpochs(batchtest.Abort), aborted: batchtest.Aborted(1, 2), want: []int64{0, 1, 5}, next: 6,
-			anomaly: entry(rcconsumer.AnomalyKindUnmarked),
-		},
-	}
-}
-
-// twoEpochs returns a log that lacks the marker of offset 2 (KAFKA-20734).
-func twoEpochs(marker func(offset, producerID int64) batchtest.Batch) batchtest.Log {
-	return batchtest.Log{
-		batchtest.Data(0, 1), batchtest.Data(2, 2).Txn(1), batchtest.Data(3, 3).Txn(1).Epoch(1), marker(4, 1).Epoch(2), batchtest.Data(5, 5),
-	}
-}
-
 func TestAnomalyOutlastsALeaderChange(t *testing.T) {
 	rctest.WithEnv(t, 2, 1, func(t *testing.T, env *rctest.Env) {
-		log := twoEpochs(batchtest.Commit)
+		log := rctest.TwoEpochs(batchtest.Commit)
 		setLeader := env.StubLeaders([2]int32{0, 0})
 		stub := env.Stub(0, log[:2]...)
 		c := env.Consumer(rctest.StartAt(0))
@@ -159,21 +68,21 @@ func TestAnomalyOutlastsALeaderChange(t *testing.T) {
 }
 
 func TestAnomalyIsReportedAndMarkersWin(t *testing.T) {
-	for _, test := range anomalyCases() {
-		t.Run(test.name, func(t *testing.T) {
+	for _, test := range rctest.AnomalyCases() {
+		t.Run(test.Name, func(t *testing.T) {
 			rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
-				stub := env.Stub(0, test.log...)
-				stub.Aborted = test.aborted
-				stub.MaxBatches = test.maxBatches
+				stub := env.Stub(0, test.Log...)
+				stub.Aborted = test.Aborted
+				stub.MaxBatches = test.MaxBatches
 				var hook anomalyHook
-				c := env.Consumer(rctest.StartAt(0), test.option(), rcconsumer.WithHooks(&hook))
-				require.Equal(t, test.want, rctest.ReadOffsets(t, c, len(test.want)))
-				rctest.WaitForPosition(t, c, test.next)
+				c := env.Consumer(rctest.StartAt(0), test.Option(), rcconsumer.WithHooks(&hook))
+				require.Equal(t, test.Want, rctest.ReadOffsets(t, c, len(test.Want)))
+				rctest.WaitForPosition(t, c, test.Next)
 				all := hook.seen()
 				require.Len(t, all, 1)
 				require.NotEmpty(t, all[0].Detail)
 				all[0].Detail = ""
-				require.Equal(t, test.anomaly, all[0])
+				require.Equal(t, test.Anomaly, all[0])
 				require.Equal(t, int64(1), c.Stats()[rctest.Topic][0].Anomalies)
 			})
 		})
@@ -181,16 +90,16 @@ func TestAnomalyIsReportedAndMarkersWin(t *testing.T) {
 }
 
 func TestAnomalyFailStopsPartition(t *testing.T) {
-	for _, test := range anomalyCases() {
-		if test.wantBeforeFailure == nil {
+	for _, test := range rctest.AnomalyCases() {
+		if test.WantBeforeFailure == nil {
 			continue // see TestAnomalyFailIgnoresDuplicateAbortedTxn
 		}
-		t.Run(test.name, func(t *testing.T) {
+		t.Run(test.Name, func(t *testing.T) {
 			rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
-				stub := env.Stub(0, test.log...)
-				stub.Aborted = test.aborted
-				stub.MaxBatches = test.maxBatches
-				c := env.Consumer(rctest.StartAt(0), test.option(), rcconsumer.OnAnomalyDo(rcconsumer.AnomalyFail))
+				stub := env.Stub(0, test.Log...)
+				stub.Aborted = test.Aborted
+				stub.MaxBatches = test.MaxBatches
+				c := env.Consumer(rctest.StartAt(0), test.Option(), rcconsumer.OnAnomalyDo(rcconsumer.AnomalyFail))
 				var got []int64
 				var e *rcconsumer.AnomalyError
 				for e == nil {
@@ -201,8 +110,8 @@ func TestAnomalyFailStopsPartition(t *testing.T) {
 						require.ErrorAs(t, err, &e)
 					}
 				}
-				require.Equal(t, test.wantBeforeFailure, got)
-				require.Equal(t, test.anomaly.Kind, e.Anomaly.Kind)
+				require.Equal(t, test.WantBeforeFailure, got)
+				require.Equal(t, test.Anomaly.Kind, e.Anomaly.Kind)
 				next := rctest.Position(c).Next
 				rctest.RequireEmptyPoll(t, c, 10*time.Second)
 				require.Equal(t, next, rctest.Position(c).Next)
@@ -318,16 +227,16 @@ func evict(t *testing.T, env *rctest.Env, c *rcconsumer.Consumer, other *rctest.
 
 // The broker's second response is consistent, so only the consumer remembers the anomaly.
 func TestAnomalyFailOutlastsEviction(t *testing.T) {
-	for _, test := range anomalyCases() {
-		if test.wantBeforeFailure == nil {
+	for _, test := range rctest.AnomalyCases() {
+		if test.WantBeforeFailure == nil {
 			continue
 		}
-		t.Run(test.name, func(t *testing.T) {
+		t.Run(test.Name, func(t *testing.T) {
 			rctest.WithEnv(t, 1, 2, func(t *testing.T, env *rctest.Env) {
-				stub, other := env.Stub(0, test.log...), env.Stub(1)
-				stub.Aborted = test.aborted
-				stub.MaxBatches = test.maxBatches
-				c, paused := evictBeforeAnomaly(t, env, other, test.option())
+				stub, other := env.Stub(0, test.Log...), env.Stub(1)
+				stub.Aborted = test.Aborted
+				stub.MaxBatches = test.MaxBatches
+				c, paused := evictBeforeAnomaly(t, env, other, test.Option())
 				env.Update(func() {
 					stub.Log = rctest.SingleRecordBatches(0, 5)
 					stub.Aborted = nil
@@ -335,7 +244,7 @@ func TestAnomalyFailOutlastsEviction(t *testing.T) {
 				require.Contains(t, rctest.Causes(c.Health()), rcconsumer.CauseStopped)
 
 				c.ResumeFetchPartitions(paused)
-				require.Equal(t, test.wantBeforeFailure, rctest.ReadOffsets(t, c, len(test.wantBeforeFailure)))
+				require.Equal(t, test.WantBeforeFailure, rctest.ReadOffsets(t, c, len(test.WantBeforeFailure)))
 				var e *rcconsumer.AnomalyError
 				require.ErrorAs(t, rctest.PollError(t, c).Err, &e)
 				rctest.RequireEmptyPoll(t, c, 10*time.Second)
@@ -348,7 +257,7 @@ func TestAnomalyFailOutlastsEviction(t *testing.T) {
 
 func TestAnomalyIsFoundAcrossAnEviction(t *testing.T) {
 	rctest.WithEnv(t, 1, 2, func(t *testing.T, env *rctest.Env) {
-		log := twoEpochs(batchtest.Commit)
+		log := rctest.TwoEpochs(batchtest.Commit)
 		stub, other := env.Stub(0, log[:2]...), env.Stub(1)
 		c := env.Consumer(rctest.FirstPartitions(2), rcconsumer.BufferBytes(100_000))
 		require.Equal(t, []int64{0, 1, 2}, rctest.ReadOffsets(t, c, 3))
@@ -366,7 +275,7 @@ func TestAnomalyIsFoundAcrossAnEviction(t *testing.T) {
 func TestAnomalyFailOutlastsCompactionOfTheEvictedRecords(t *testing.T) {
 	rctest.WithEnv(t, 1, 2, func(t *testing.T, env *rctest.Env) {
 		env.EnableCompaction()
-		stub, other := env.Stub(0, anomalyCases()[0].log...), env.Stub(1)
+		stub, other := env.Stub(0, rctest.AnomalyCases()[0].Log...), env.Stub(1)
 		c, paused := evictBeforeAnomaly(t, env, other)
 		env.Update(func() { stub.Log = nil })
 
@@ -378,7 +287,7 @@ func TestAnomalyFailOutlastsCompactionOfTheEvictedRecords(t *testing.T) {
 
 func TestAnomalyFailOutlastsAnAbortedTransaction(t *testing.T) {
 	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
-		stub := env.Stub(0, anomalyCases()[0].log...)
+		stub := env.Stub(0, rctest.AnomalyCases()[0].Log...)
 		s, err := rcconsumer.NewGroupTransactSession(append(env.Options(), rctest.InGroup(kgo.TransactionalID("x"), rcconsumer.OnAnomalyDo(rcconsumer.AnomalyFail))...)...)
 		require.NoError(t, err)
 		defer s.Close()

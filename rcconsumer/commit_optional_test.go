@@ -22,21 +22,21 @@ import (
 // only an aborted transaction, so kgo would not commit them.
 
 func writeOptionalTails(env *rctest.Env) {
-	require.NoError(env.T, env.CreateTopic(otherTopic, 1, nil))
+	require.NoError(env.T, env.CreateTopic(rctest.OtherTopic, 1, nil))
 	env.Produce(rctest.Topic, 0, rctest.Values(10)...)
 	env.BeginTxn(rctest.Topic, 1, "x")(false)
-	env.BeginTxn(otherTopic, 0, "x")(false)
+	env.BeginTxn(rctest.OtherTopic, 0, "x")(false)
 }
 
 func withBothTopics(opts ...kgo.Opt) []kgo.Opt {
-	return append(rctest.InGroup(kgo.ConsumeTopics(rctest.Topic, otherTopic), kgo.AutoCommitInterval(time.Minute)), opts...)
+	return append(rctest.InGroup(kgo.ConsumeTopics(rctest.Topic, rctest.OtherTopic), kgo.AutoCommitInterval(time.Minute)), opts...)
 }
 
 func readToTheTails(t *testing.T, c *rcconsumer.Consumer) {
 	rctest.CollectRecords(t, c, 10)
 	rctest.Eventually(t, "the tails", func() bool {
 		at := c.UncommittedOffsets()
-		return at[rctest.Topic][1].Offset == 2 && at[otherTopic][0].Offset == 2
+		return at[rctest.Topic][1].Offset == 2 && at[rctest.OtherTopic][0].Offset == 2
 	})
 	rctest.Poll(c, time.Second) // acknowledges the records
 }
@@ -44,7 +44,7 @@ func readToTheTails(t *testing.T, c *rcconsumer.Consumer) {
 // failCommitsLikeKafka rejects otherTopic with optionalErr in every OffsetCommit, and
 // rctest.Topic with each of errs in turn. Like Kafka, it lists the rejected topic first.
 func failCommitsLikeKafka(env *rctest.Env, optionalErr *kerr.Error, errs ...*kerr.Error) {
-	env.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.OffsetCommit}, Topic: otherTopic, Err: optionalErr, Count: -1})
+	env.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.OffsetCommit}, Topic: rctest.OtherTopic, Err: optionalErr, Count: -1})
 	env.ControlKey(kmsg.OffsetCommit.Int16(), func(kreq kmsg.Request) (kmsg.Response, error, bool) {
 		env.KeepControl()
 		if len(errs) == 0 {
@@ -162,14 +162,14 @@ func TestCheckOfAnOptionalTopicDoesNotHoldUpTheCommit(t *testing.T) {
 		writeOptionalTails(env)
 		c := env.Consumer(withBothTopics(rctest.ManualCommit, kgo.FetchMaxWait(100*time.Millisecond))...)
 		readToTheTails(t, c)
-		c.PauseFetchTopics(otherTopic) // after 500 ms, no Fetch confirms its ID
+		c.PauseFetchTopics(rctest.OtherTopic) // after 500 ms, no Fetch confirms its ID
 		env.Sleep(time.Second)
 		env.Update(func() { env.DisconnectMetadata = true })
 		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
 		defer cancel()
 		require.NoError(t, c.CommitUncommittedOffsets(ctx))
 		require.EqualValues(t, 10, env.Committed(0))
-		require.NotContains(t, c.CommittedOffsets(), otherTopic)
+		require.NotContains(t, c.CommittedOffsets(), rctest.OtherTopic)
 	}, kfake.MaxVersions(kversion.V3_9_0()))
 }
 
@@ -179,16 +179,16 @@ func TestOptionalOffsetDoesNotCostTheTransaction(t *testing.T) {
 	}
 	for name, inject := range map[string]func(*rctest.Env, *rcconsumer.Consumer){
 		"moved": func(env *rctest.Env, _ *rcconsumer.Consumer) {
-			env.Fault(fault(otherTopic, 0, kerr.TopicAuthorizationFailed, -1), fault(rctest.Topic, 0, kerr.NotCoordinator, 2))
+			env.Fault(fault(rctest.OtherTopic, 0, kerr.TopicAuthorizationFailed, -1), fault(rctest.Topic, 0, kerr.NotCoordinator, 2))
 		},
 		"any code": func(env *rctest.Env, _ *rcconsumer.Consumer) {
-			env.Fault(fault(otherTopic, 0, kerr.UnknownServerError, -1))
+			env.Fault(fault(rctest.OtherTopic, 0, kerr.UnknownServerError, -1))
 		},
 		"same topic": func(env *rctest.Env, _ *rcconsumer.Consumer) {
 			env.Fault(fault(rctest.Topic, 1, kerr.UnknownTopicOrPartition, -1))
 		},
 		"no Metadata": func(env *rctest.Env, c *rcconsumer.Consumer) {
-			c.PauseFetchTopics(otherTopic) // no Fetch confirms its ID
+			c.PauseFetchTopics(rctest.OtherTopic) // no Fetch confirms its ID
 			env.Sleep(400 * time.Millisecond)
 			env.Update(func() { env.DisconnectMetadata = true })
 		},
@@ -238,7 +238,7 @@ func TestEditedOptionalOffsetFailsTheCommit(t *testing.T) {
 		failCommitsLikeKafka(env, kerr.TopicAuthorizationFailed)
 		ctx := kgo.PreCommitFnContext(t.Context(), func(req *kmsg.OffsetCommitRequest) error {
 			for _, rt := range req.Topics {
-				if rt.Topic == otherTopic {
+				if rt.Topic == rctest.OtherTopic {
 					rt.Partitions[0].Offset = 1
 				}
 			}
@@ -257,10 +257,10 @@ func TestEditedOptionalOffsetFailsTheTransaction(t *testing.T) {
 		require.NoError(t, s.Begin())
 		readToTheTails(t, s.Client())
 		// Without Partitions, kfake would reject the other offsets too.
-		env.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.TxnOffsetCommit}, Topic: otherTopic, Partitions: []int32{0}, Err: kerr.TopicAuthorizationFailed, Count: -1})
+		env.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.TxnOffsetCommit}, Topic: rctest.OtherTopic, Partitions: []int32{0}, Err: kerr.TopicAuthorizationFailed, Count: -1})
 		ctx := kgo.PreTxnCommitFnContext(t.Context(), func(req *kmsg.TxnOffsetCommitRequest) error {
 			for _, rt := range req.Topics {
-				if rt.Topic == otherTopic {
+				if rt.Topic == rctest.OtherTopic {
 					rt.Partitions[0].Offset = 1
 				}
 			}

@@ -111,7 +111,7 @@ func TestGroupRestartsRecreatedTopicByResetPolicy(t *testing.T) {
 func TestGroupStopsRecreatedTopicUnderNoResetOffset(t *testing.T) {
 	forEachTopicIDSupport(t, func(t *testing.T, env *rctest.Env) {
 		env.Produce(rctest.Topic, 0, rctest.Values(3)...)
-		c := env.Consumer(rctest.InGroup(rctest.ManualCommit, startAtEnd, kgo.ConsumeResetOffset(kgo.NoResetOffset()))...)
+		c := env.Consumer(rctest.InGroup(rctest.ManualCommit, rctest.StartAtEnd, kgo.ConsumeResetOffset(kgo.NoResetOffset()))...)
 		rctest.RequireEmptyPoll(t, c, 10*time.Second)
 		env.RecreateTopic()
 		env.Produce(rctest.Topic, 0, rctest.Values(5)...)

@@ -129,9 +129,9 @@ func TestClassicGroupRenewsOnlyLatePartitions(t *testing.T) {
 				require.NoError(t, kadm.NewClient(env.KgoClient()).CommitAllOffsets(t.Context(), "g", commits))
 				renewals := logCommits(env)
 				if kind == "txn" {
-					newSession(env, startAtEnd)
+					newSession(env, rctest.StartAtEnd)
 				} else {
-					env.Consumer(rctest.InGroup(startAtEnd)...)
+					env.Consumer(rctest.InGroup(rctest.StartAtEnd)...)
 				}
 				env.Sleep(46 * time.Second)
 				want := kind + " 2 0 kept;partitions=1"
@@ -295,7 +295,7 @@ func TestRealStartsOfManyPartitionsAreCommitted(t *testing.T) {
 			t.Parallel()
 			cluster := kafkatest.Real(t, kafkatest.Config{})
 			topic, group := cluster.Topic(t, kafkatest.TopicConfig{Partitions: partitions}), kafkatest.Name(t)+strings.Repeat("g", 10_000)
-			newMember(t, cluster, client, kgo.ConsumerGroup(group), kgo.ConsumeTopics(topic), startAtEnd, kip848)
+			newMember(t, cluster, client, kgo.ConsumerGroup(group), kgo.ConsumeTopics(topic), rctest.StartAtEnd, kip848)
 			kafkatest.Wait(t, "all commits", func(ctx context.Context) (string, bool) {
 				commits, err := cluster.Admin().FetchOffsets(ctx, group)
 				return fmt.Sprint(len(commits[topic]), err), len(commits[topic]) == partitions
@@ -343,7 +343,7 @@ func TestRealLatePartitionOutlastsARollback(t *testing.T) {
 	var commits kadm.Offsets
 	commits.Add(kadm.Offset{Topic: topic, Partition: 1, At: 1, LeaderEpoch: -1, Metadata: "member;partitions=1"})
 	start := func(client, topic string) member {
-		return newMember(t, cluster, client, kgo.ConsumerGroup(other+client), kgo.ConsumeTopics(topic), startAtEnd, kgo.Balancers(kgo.RangeBalancer()))
+		return newMember(t, cluster, client, kgo.ConsumerGroup(other+client), kgo.ConsumeTopics(topic), rctest.StartAtEnd, kgo.Balancers(kgo.RangeBalancer()))
 	}
 	clients := []string{"rcconsumer", "session", "kgo"}
 	var members []member

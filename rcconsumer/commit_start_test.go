@@ -17,28 +17,26 @@ import (
 	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
 
-var startAtEnd = kgo.ConsumeStartOffset(kgo.NewOffset().AtEnd())
-
 func TestWhichStartOffsetsAreCommitted(t *testing.T) {
 	t.Parallel()
 	for name, test := range map[string]struct {
 		opts []kgo.Opt
 		want int64
 	}{
-		"the end":             {[]kgo.Opt{startAtEnd}, 3},
+		"the end":             {[]kgo.Opt{rctest.StartAtEnd}, 3},
 		"before the end":      {[]kgo.Opt{kgo.ConsumeStartOffset(kgo.NewOffset().AtEnd().Relative(-1))}, 2},
 		"a lookback":          {[]kgo.Opt{kgo.ConsumeStartOffset(kgo.LookbackOffset(time.Hour))}, 0},
 		"a time":              {[]kgo.Opt{kgo.ConsumeStartOffset(kgo.NewOffset().AfterMilli(1))}, 0},
 		"after the log start": {[]kgo.Opt{kgo.ConsumeStartOffset(kgo.NewOffset().AtStart().Relative(1))}, 1},
 		"a time, manual":      {[]kgo.Opt{kgo.ConsumeStartOffset(kgo.NewOffset().AfterMilli(1)), rctest.ManualCommit}, -1},
-		"greedy":              {[]kgo.Opt{startAtEnd, kgo.GreedyAutoCommit()}, 3},
-		"manual, turned on":   {[]kgo.Opt{startAtEnd, rctest.ManualCommit, rcconsumer.CommitStartOffset(true)}, 3},
+		"greedy":              {[]kgo.Opt{rctest.StartAtEnd, kgo.GreedyAutoCommit()}, 3},
+		"manual, turned on":   {[]kgo.Opt{rctest.StartAtEnd, rctest.ManualCommit, rcconsumer.CommitStartOffset(true)}, 3},
 		"the log start":       {nil, -1},
-		"turned off":          {[]kgo.Opt{startAtEnd, rcconsumer.CommitStartOffset(false)}, -1},
-		"manual":              {[]kgo.Opt{startAtEnd, rctest.ManualCommit}, -1},
-		"marks":               {[]kgo.Opt{startAtEnd, kgo.AutoCommitMarks()}, 3},
-		"commits like kgo's":  {[]kgo.Opt{startAtEnd, rcconsumer.CommitThroughMarkers(false)}, -1},
-		"a transactional one": {[]kgo.Opt{startAtEnd, kgo.TransactionalID("tx"), rcconsumer.CommitStartOffset(true)}, -1},
+		"turned off":          {[]kgo.Opt{rctest.StartAtEnd, rcconsumer.CommitStartOffset(false)}, -1},
+		"manual":              {[]kgo.Opt{rctest.StartAtEnd, rctest.ManualCommit}, -1},
+		"marks":               {[]kgo.Opt{rctest.StartAtEnd, kgo.AutoCommitMarks()}, 3},
+		"commits like kgo's":  {[]kgo.Opt{rctest.StartAtEnd, rcconsumer.CommitThroughMarkers(false)}, -1},
+		"a transactional one": {[]kgo.Opt{rctest.StartAtEnd, kgo.TransactionalID("tx"), rcconsumer.CommitStartOffset(true)}, -1},
 	} {
 		t.Run(name, func(t *testing.T) {
 			rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
@@ -96,10 +94,10 @@ func TestTheNextOwnerContinuesFromAStartAtTheEnd(t *testing.T) {
 					env.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.OffsetCommit}, Err: kerr.UnknownServerError, Count: failures})
 				}
 				env.Produce(rctest.Topic, 0, "0")
-				first := env.JoinedConsumer(startAtEnd, kgo.AutoCommitInterval(time.Hour))
+				first := env.JoinedConsumer(rctest.StartAtEnd, kgo.AutoCommitInterval(time.Hour))
 				env.Produce(rctest.Topic, 0, "1", "2")
 				first.Close()
-				require.Equal(t, []int64{1, 2}, rctest.ReadOffsets(t, env.JoinedConsumer(startAtEnd), 2))
+				require.Equal(t, []int64{1, 2}, rctest.ReadOffsets(t, env.JoinedConsumer(rctest.StartAtEnd), 2))
 			})
 		})
 	}
@@ -132,7 +130,7 @@ func TestAFailedCommitOfTheStartIsRetried(t *testing.T) {
 	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 		env.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.OffsetCommit}, Err: kerr.UnknownServerError, Count: 2})
 		env.Produce(rctest.Topic, 0, "0")
-		env.JoinedConsumer(startAtEnd)
+		env.JoinedConsumer(rctest.StartAtEnd)
 		require.EqualValues(t, 1, env.Committed(0))
 	})
 }
@@ -151,7 +149,7 @@ func TestRealSessionThatStartsAtTheEndLosesNothingInARestart(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			kafkatest.EachVirtual(t, kafkatest.Config{}, func(t *testing.T, c *kafkatest.Cluster) {
-				opts := []kgo.Opt{startAtEnd, kgo.AutoCommitInterval(time.Hour)}
+				opts := []kgo.Opt{rctest.StartAtEnd, kgo.AutoCommitInterval(time.Hour)}
 				e := rctest.NewETL(t, c, opts...)
 				before(e)
 				kafkatest.Wait(t, "the start offset", func(context.Context) (string, bool) {
@@ -177,7 +175,7 @@ func TestSessionCommitsItsStartAfterAnAbort(t *testing.T) {
 		require.Equal(t, "d", e.Poll(1))
 		e.RequireEnd(kgo.TryAbort, false, nil)
 		e.WaitCommitted(4)
-	}, startAtEnd)
+	}, rctest.StartAtEnd)
 }
 
 func TestSessionCommitsNoStartIfThatIsTurnedOff(t *testing.T) {
@@ -185,5 +183,5 @@ func TestSessionCommitsNoStartIfThatIsTurnedOff(t *testing.T) {
 		time.Sleep(time.Minute)
 		e.Close()
 		require.Zero(t, e.Link.Traffic().Requests[kmsg.TxnOffsetCommit]+e.Link.Traffic().Requests[kmsg.OffsetCommit])
-	}, startAtEnd, rcconsumer.CommitStartOffset(false))
+	}, rctest.StartAtEnd, rcconsumer.CommitStartOffset(false))
 }

@@ -43,7 +43,7 @@ func allocationsPerFetch(t *testing.T, start func(*rctest.Env, ...kgo.Opt) rctes
 
 func TestAllocationsPerFetch(t *testing.T) {
 	kgotest.SkipUnlessTested(t)
-	if raceDetector {
+	if rctest.RaceDetector {
 		t.Skip("the race detector empties pools at random")
 	}
 	objects, bytes := allocationsPerFetch(t, func(env *rctest.Env, opts ...kgo.Opt) rctest.Poller { return env.Consumer(opts...) })

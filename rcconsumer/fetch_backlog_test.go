@@ -14,7 +14,7 @@ import (
 )
 
 func TestLiveRecordBesideABacklog(t *testing.T) {
-	skipLargeBacklog(t)
+	rctest.SkipLargeBacklog(t)
 	t.Parallel()
 	for name, test := range map[string]struct {
 		shape     testnet.Shape
@@ -22,23 +22,23 @@ func TestLiveRecordBesideABacklog(t *testing.T) {
 		opts      []kgo.Opt
 		within    time.Duration
 	}{
-		"a distant broker":     {shape: tcp(20 * time.Millisecond), within: 320 * time.Millisecond},
-		"a full link":          {shape: testnet.Shape{RoundTrip: 2 * time.Millisecond, Bandwidth: 10 * megabyte}, within: 220 * time.Millisecond},
-		"a handler that slows": {shape: tcp(20 * time.Millisecond), perRecord: 50 * time.Millisecond, within: 150 * time.Millisecond},
+		"a distant broker":     {shape: rctest.TCP(20 * time.Millisecond), within: 320 * time.Millisecond},
+		"a full link":          {shape: testnet.Shape{RoundTrip: 2 * time.Millisecond, Bandwidth: 10 * rctest.Megabyte}, within: 220 * time.Millisecond},
+		"a handler that slows": {shape: rctest.TCP(20 * time.Millisecond), perRecord: 50 * time.Millisecond, within: 150 * time.Millisecond},
 		"without read-ahead":   {testnet.Shape{RoundTrip: time.Millisecond}, 50 * time.Millisecond, []kgo.Opt{rcconsumer.ReadAheadConnections(0)}, 150 * time.Millisecond},
 	} {
 		t.Run(name, func(t *testing.T) {
 			rctest.WithEnv(t, 1, 4, func(t *testing.T, env *rctest.Env) {
 				stubBacklog(env, 1, 700)
 				live := env.Stub(3)
-				b, c := newBacklog(env, test.shape, append(test.opts, kgo.ConsumeTopics(), kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{
+				b, c := rctest.NewBacklog(env, test.shape, append(test.opts, kgo.ConsumeTopics(), kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{
 					rctest.Topic: {0: rctest.Exactly(0), 3: rctest.Exactly(0)},
 				}))...)
 				poll := func() {
 					b.Poll(t, c, 1)
 					env.Sleep(test.perRecord)
 				}
-				b.readTo(20)
+				b.ReadTo(20)
 				for offset := range int64(5) {
 					for range 7 {
 						poll()
@@ -58,11 +58,11 @@ func TestLivePartitionDoesNotDelayABacklogAfterAFlush(t *testing.T) {
 	rctest.WithEnv(t, 1, 2, func(t *testing.T, env *rctest.Env) {
 		stubBacklog(env, 1, 160)
 		env.Stub(1)
-		b, _ := newBacklog(env, testnet.Shape{RoundTrip: time.Millisecond}, rcconsumer.ReadAheadConnections(0))
-		b.readTo(1)
+		b, _ := rctest.NewBacklog(env, testnet.Shape{RoundTrip: time.Millisecond}, rcconsumer.ReadAheadConnections(0))
+		b.ReadTo(1)
 		for b.Total < 120 {
 			env.Sleep(1100 * time.Millisecond)
-			took, _ := b.readTo(b.Total + 40)
+			took, _ := b.ReadTo(b.Total + 40)
 			require.Less(t, took, 10*time.Millisecond)
 		}
 	})
@@ -70,9 +70,9 @@ func TestLivePartitionDoesNotDelayABacklogAfterAFlush(t *testing.T) {
 
 func TestLiveRecordsDoNotStarveABacklog(t *testing.T) {
 	rctest.WithEnv(t, 1, 4, func(t *testing.T, env *rctest.Env) {
-		env.Stub(0, rctest.BatchesOf(30, 1, backlogRecordBytes, batchtest.None)...)
+		env.Stub(0, rctest.BatchesOf(30, 1, rctest.BacklogRecordBytes, batchtest.None)...)
 		live := []*rctest.StubPartition{env.Stub(1), env.Stub(2), env.Stub(3)}
-		b, c := newBacklog(env, testnet.Shape{RoundTrip: time.Millisecond})
+		b, c := rctest.NewBacklog(env, testnet.Shape{RoundTrip: time.Millisecond})
 		for offset := int64(0); b.Next[0] < 30; offset++ {
 			require.Less(t, b.Total, 5*30, "the backlog has every fourth turn")
 			for _, stub := range live {
@@ -85,14 +85,14 @@ func TestLiveRecordsDoNotStarveABacklog(t *testing.T) {
 }
 
 func TestLiveRecordThatAFullResponseLeftOutPrecedesTheBacklog(t *testing.T) {
-	for name, limit := range map[string]kgo.Opt{"FetchMaxBytes": kgo.FetchMaxBytes(megabyte), "PrefetchBytes": rcconsumer.PrefetchBytes(megabyte)} {
+	for name, limit := range map[string]kgo.Opt{"FetchMaxBytes": kgo.FetchMaxBytes(rctest.Megabyte), "PrefetchBytes": rcconsumer.PrefetchBytes(rctest.Megabyte)} {
 		t.Run(name, func(t *testing.T) {
 			rctest.WithEnv(t, 1, 4, func(t *testing.T, env *rctest.Env) {
 				for p := range int32(3) {
 					env.Stub(p, rctest.BatchesOf(2, 1000, 1000, batchtest.None)...)
 				}
 				env.Stub(3, batchtest.Data(0, 19))
-				b, c := newBacklog(env, nearby, limit)
+				b, c := rctest.NewBacklog(env, nearby, limit)
 				for ; b.Next[3] == 0; env.Sleep(100 * time.Microsecond) {
 					require.Less(t, b.Total, 50)
 					b.Poll(t, c, 1)
@@ -112,7 +112,7 @@ func TestLiveRecordsThatAFullResponseCutShortPrecedeTheBacklog(t *testing.T) {
 			env.Stub(p, backlog...)
 		}
 		env.Stub(3, live...)
-		b, c := newBacklog(env, nearby, kgo.FetchMaxBytes(int32(limit)))
+		b, c := rctest.NewBacklog(env, nearby, kgo.FetchMaxBytes(int32(limit)))
 		for ; b.Next[3] < liveRecords; env.Sleep(100 * time.Microsecond) {
 			require.Less(t, b.Total, 50+liveRecords)
 			b.Poll(t, c, 1)
@@ -129,7 +129,7 @@ func testOvertakesFastHandler(t *testing.T, log batchtest.Log) {
 	rctest.WithEnv(t, 1, 2, func(t *testing.T, env *rctest.Env) {
 		env.Stub(0, log...)
 		live := env.Stub(1)
-		b, c := newBacklog(env, testnet.Shape{RoundTrip: 200 * time.Microsecond}, rcconsumer.ReadAheadConnections(0))
+		b, c := rctest.NewBacklog(env, testnet.Shape{RoundTrip: 200 * time.Microsecond}, rcconsumer.ReadAheadConnections(0))
 		poll := func() {
 			b.Poll(t, c, 1)
 			env.Sleep(5 * time.Microsecond)
@@ -165,8 +165,8 @@ func TestLivePartitionBesideBatchesAboveThePartitionLimit(t *testing.T) {
 					env.Stub(p, log...)
 				}
 				live := env.Stub(partitions)
-				b, c := newBacklog(env, testnet.Shape{RoundTrip: test.roundTrip}, kgo.FetchMaxPartitionBytes(4096))
-				b.readTo(1)
+				b, c := rctest.NewBacklog(env, testnet.Shape{RoundTrip: test.roundTrip}, kgo.FetchMaxPartitionBytes(4096))
+				b.ReadTo(1)
 				for offset := int64(0); b.Total-int(offset) < partitions*batches*test.records; offset++ {
 					env.AppendLog(live, batchtest.Data(offset, offset))
 					appended := time.Now()

@@ -111,9 +111,9 @@ func TestRaisedBaseOffsetBeyondTheLSOWaitsForItsTurn(t *testing.T) {
 func TestRaisedBaseOffsetInReadAhead(t *testing.T) {
 	for _, offset := range []int64{60, 63, 66, 69} { // at several places in a range
 		rctest.WithSerialEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
-			stubRaised(env, rctest.BatchesOf(120, 1, backlogRecordBytes, batchtest.None), offset, byte(offset)+4)
+			stubRaised(env, rctest.BatchesOf(120, 1, rctest.BacklogRecordBytes, batchtest.None), offset, byte(offset)+4)
 			var ahead rctest.AheadRuns
-			_, c := newBacklog(env, tcp(20*time.Millisecond), rcconsumer.WithSlog(slog.New(ahead.Handler())))
+			_, c := rctest.NewBacklog(env, rctest.TCP(20*time.Millisecond), rcconsumer.WithSlog(slog.New(ahead.Handler())))
 			got, blamed := readPastBatchError(t, c, 120)
 			require.Equal(t, []int64{offset, offset}, blamed)
 			require.Equal(t, slices.Concat(rctest.OffsetRange(0, offset-1), rctest.OffsetRange(offset+1, 119)), got)

@@ -16,6 +16,7 @@ import (
 	"example.com/readcommitted/internal/testkit/testnet"
 	"example.com/readcommitted/rcconsumer"
 	"example.com/readcommitted/rcconsumer/internal/rctest"
+	"example.com/readcommitted/rcconsumer/internal/testhook"
 )
 
 // liveStream appends single records to stubbed partitions in rotation.
@@ -48,7 +49,7 @@ func (s *liveStream) send(n int) {
 // startService waits for the first requests of a service that never looks at the end offsets.
 func startService(c *rcconsumer.Consumer) {
 	rctest.Poll(c, 2*time.Second)
-	rcconsumer.IgnorePositions(c)
+	testhook.IgnorePositions(c)
 }
 
 // tailCost is what an application with a busy handler needs for a live stream.
@@ -94,7 +95,7 @@ func TestBusyHandlerCausesAboutAsManyFetchesAsWithKgo(t *testing.T) {
 			shape := testnet.Shape{RoundTrip: test.roundTrip}
 			rctest.WithSerialEnv(t, test.brokers, partitions, func(_ *testing.T, env *rctest.Env) {
 				stream := newLiveStream(env, 0, partitions)
-				b, _ := newBacklog(env, shape)
+				b, _ := rctest.NewBacklog(env, shape)
 				ours = stream.tail(b, records, test.perPoll, test.handler)
 			})
 			rctest.WithSerialEnv(t, test.brokers, partitions, func(_ *testing.T, env *rctest.Env) {
@@ -114,7 +115,7 @@ func TestLiveStreamBesideABacklogCausesFewFetchesBetweenPolls(t *testing.T) {
 	rctest.WithEnv(t, 1, partitions, func(t *testing.T, env *rctest.Env) {
 		env.Stub(0, rctest.BatchesOf(4, 10, rctest.MiB/8, batchtest.None)...)
 		stream := newLiveStream(env, 1, partitions)
-		b, c := newBacklog(env, nearby, kgo.FetchMaxBytes(megabyte))
+		b, c := rctest.NewBacklog(env, nearby, kgo.FetchMaxBytes(rctest.Megabyte))
 		c.PauseFetchTopics("other")
 		for range 3 { // the buffer stays full, so the live partitions get long polls
 			env.Sleep(time.Second)
@@ -132,7 +133,7 @@ func TestRecordsForABusyHandlerAreFetchedWithinFetchMaxWait(t *testing.T) {
 		t.Run(maxWait.String(), func(t *testing.T) {
 			rctest.WithEnv(t, 1, 2, func(t *testing.T, env *rctest.Env) {
 				stream := newLiveStream(env, 0, 2)
-				_, c := newBacklog(env, nearby, kgo.FetchMaxWait(maxWait))
+				_, c := rctest.NewBacklog(env, nearby, kgo.FetchMaxWait(maxWait))
 				startService(c)
 				stream.send(8)
 				env.Sleep(2 * nearby.RoundTrip)
@@ -157,7 +158,7 @@ func TestWaitingPollIsNotDelayedAfterABusyHandler(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			rctest.WithEnv(t, 1, 2, func(t *testing.T, env *rctest.Env) {
 				busy, quiet := newLiveStream(env, 0, 1), newLiveStream(env, 1, 2)
-				_, c := newBacklog(env, nearby)
+				_, c := rctest.NewBacklog(env, nearby)
 				startService(c)
 				busy.send(12)
 				then(c)
@@ -189,7 +190,7 @@ func TestLoopToTheEndMissesNoRecords(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 				stream := newLiveStream(env, 0, 1)
-				_, c := newBacklog(env, nearby, test.opts...)
+				_, c := rctest.NewBacklog(env, nearby, test.opts...)
 				test.before(c)
 				stream.send(40)
 				env.Sleep(2 * nearby.RoundTrip)
@@ -205,7 +206,7 @@ func TestLoopToTheEndMissesNoRecords(t *testing.T) {
 func TestWaitStableInABusyHandlerTakesOneRoundTrip(t *testing.T) {
 	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 		stream := newLiveStream(env, 0, 1)
-		_, c := newBacklog(env, nearby)
+		_, c := rctest.NewBacklog(env, nearby)
 		startService(c)
 		stream.send(12)
 		began := time.Now()
@@ -223,7 +224,7 @@ func TestLiveStreamOvertakesABacklogOfSmallRecords(t *testing.T) {
 				rctest.WithEnv(t, 1, 2, func(t *testing.T, env *rctest.Env) {
 					env.Stub(0, rctest.BatchesOf(backlogBatches, 1000, 100, batchtest.None)...)
 					live := env.Stub(1)
-					b, c := newBacklog(env, nearby)
+					b, c := rctest.NewBacklog(env, nearby)
 					poll := func() {
 						b.Poll(t, c, 1)
 						env.Sleep(handler)
@@ -276,11 +277,11 @@ func TestSlowHandlerCausesFewFetchesEvenIfItReadsItsPositions(t *testing.T) {
 		t.Run(fmt.Sprint(handler, " per ", perPoll), func(t *testing.T) {
 			kgos := streamFetches(t, perPoll, handler, func(env *rctest.Env) rctest.DirectClient { return newKgoBacklog(env, nearby) })
 			ours := streamFetches(t, perPoll, handler, func(env *rctest.Env) rctest.DirectClient {
-				_, c := newBacklog(env, nearby)
+				_, c := rctest.NewBacklog(env, nearby)
 				return c
 			})
 			watched := streamFetches(t, perPoll, handler, func(env *rctest.Env) rctest.DirectClient {
-				_, c := newBacklog(env, nearby)
+				_, c := rctest.NewBacklog(env, nearby)
 				return watchedConsumer{c}
 			})
 			if kgotest.IsTested() {

@@ -19,6 +19,7 @@ import (
 	"example.com/readcommitted/internal/testkit/testseed"
 	"example.com/readcommitted/rcconsumer"
 	"example.com/readcommitted/rcconsumer/internal/rctest"
+	"example.com/readcommitted/rcconsumer/internal/testhook"
 )
 
 // noise is incompressible data.
@@ -129,7 +130,7 @@ func TestRecordsStayIntactUntilNextPoll(t *testing.T) {
 				case 0:
 					c.SetOffsets(map[string]map[int32]kgo.EpochOffset{rctest.Topic: {p: {Epoch: -1, Offset: to}}})
 				case 1:
-					rcconsumer.Evict(c, rctest.Topic, p)
+					testhook.Evict(c, rctest.Topic, p)
 				}
 				if random.IntN(2) == 0 {
 					env.Sleep(50 * time.Millisecond)
@@ -173,7 +174,7 @@ func TestNextPollReleasesReusedRecords(t *testing.T) {
 
 // The count includes the allocations of kfake and of the requests.
 func TestAllocationsPerBatch(t *testing.T) {
-	if raceDetector {
+	if rctest.RaceDetector {
 		t.Skip("the race detector empties pools at random")
 	}
 	const records, batches = 20_000, 2_000

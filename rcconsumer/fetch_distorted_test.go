@@ -32,7 +32,7 @@ func TestRandomDistortedResponses(t *testing.T) {
 			random, c := rand.New(rand.NewPCG(seed, 3)), coverage.NewCase()
 			sc, races, truncates := drawReplicaCase(random), random.IntN(2) == 0, random.IntN(2) == 0
 			if random.IntN(3) == 0 { // few of the drawn cases have the backlog and the link for read-ahead
-				sc = replicaCase{Program: sc.Program, Brokers: 1, Partitions: pick(random, 1, 2), ReadAhead: true, Reuse: sc.Reuse, Shape: tcp(20 * time.Millisecond)}
+				sc = replicaCase{Program: sc.Program, Brokers: 1, Partitions: pick(random, 1, 2), ReadAhead: true, Reuse: sc.Reuse, Shape: rctest.TCP(20 * time.Millisecond)}
 				sc.logs = []*batchtest.Replica{drawReplica(random, 20<<20, 1<<20)}
 			}
 			if random.IntN(2) == 0 {
@@ -41,7 +41,7 @@ func TestRandomDistortedResponses(t *testing.T) {
 			var runs rctest.AheadRuns
 			opts := append(sc.options(), raisedAppends, rctest.SeparateProcessWithFastLogins(), rcconsumer.WithSlog(slog.New(runs.Handler())))
 			if random.IntN(4) == 0 {
-				opts = append(opts, requireMarkers)
+				opts = append(opts, rctest.RequireMarkers)
 			}
 			t.Logf("%+v, races: %v", sc, races)
 
@@ -52,7 +52,7 @@ func TestRandomDistortedResponses(t *testing.T) {
 					r.add(1, log, random.Int64N(1+log.End()/4))
 					var distort rctest.Distortion
 					if races {
-						distort = rctest.Racing(newRandom(random.Uint64()))
+						distort = rctest.Racing(rctest.NewRandom(random.Uint64()))
 					}
 					if !races || random.IntN(3) == 0 {
 						distort = rctest.Rebuilding(rebuiltBases[random.IntN(len(rebuiltBases))], distort)
@@ -121,8 +121,8 @@ func requireOffsets(t *testing.T, c *rcconsumer.Consumer, want []int64) {
 
 // The ordinary connection alone would take 8.6 s.
 func TestCatchUpKeepsItsRateOnCompactedAndRebuiltBatches(t *testing.T) {
-	skipLargeBacklog(t)
-	const logBytes = 60 * megabyte
+	rctest.SkipLargeBacklog(t)
+	const logBytes = 60 * rctest.Megabyte
 	for name, test := range map[string]struct {
 		gap                int64
 		truncates, rebuilt bool
@@ -145,9 +145,9 @@ func TestCatchUpKeepsItsRateOnCompactedAndRebuiltBatches(t *testing.T) {
 						stub.Distort = rctest.Rebuilding(rctest.BaseZero, nil)
 					}
 				})
-				b, c := newBacklog(env, tcp(20*time.Millisecond), rctest.SeparateProcessWithFastLogins())
+				b, c := rctest.NewBacklog(env, rctest.TCP(20*time.Millisecond), rctest.SeparateProcessWithFastLogins())
 				requireOffsets(t, c, want)
-				downloads := float64(b.fetched()) / logBytes
+				downloads := float64(b.Fetched()) / logBytes
 				t.Logf("%.2f downloads in %v", downloads, env.Elapsed())
 				require.Less(t, env.Elapsed().Seconds(), test.seconds)
 				require.Less(t, downloads, test.downloads)
@@ -164,10 +164,10 @@ func TestGapCostsAtMostOneSmallRequest(t *testing.T) {
 		opts          []kgo.Opt
 		confirmations int
 	}{
-		"trusted":                  {gap: 2, opts: []kgo.Opt{trustList}},
+		"trusted":                  {gap: 2, opts: []kgo.Opt{rctest.TrustList}},
 		"one offset":               {gap: 1},
 		"after a truncated batch":  {gap: 2, truncates: true, confirmations: 1},
-		"with RequireMarkers":      {gap: 2, opts: []kgo.Opt{requireMarkers}, confirmations: responses},
+		"with RequireMarkers":      {gap: 2, opts: []kgo.Opt{rctest.RequireMarkers}, confirmations: responses},
 		"after a whole batch":      {gap: 2, confirmations: responses},
 		"with one slot and a wait": {gap: 2, opts: []kgo.Opt{kgo.MaxConcurrentFetches(1), kgo.FetchMinBytes(10_000), rcconsumer.ReuseRecords()}, confirmations: responses},
 	} {
@@ -221,7 +221,7 @@ func TestConfirmedResponseIsChargedOnce(t *testing.T) {
 
 // The response at offset 3 of each case is wrong once.
 func TestOneJumpSkipsNothingAndStopsNothing(t *testing.T) {
-	log := batchtest.Log{recordOf(2, 7), batchtest.Data(5, 5), batchtest.Commit(6, 7), recordOf(7, 7).Epoch(2), batchtest.Abort(8, 7).Epoch(3), batchtest.Data(9, 9)}
+	log := batchtest.Log{rctest.RecordOf(2, 7), batchtest.Data(5, 5), batchtest.Commit(6, 7), rctest.RecordOf(7, 7).Epoch(2), batchtest.Abort(8, 7).Epoch(3), batchtest.Data(9, 9)}
 	for name, test := range map[string]struct {
 		lso   int64
 		wrong int // counts the responses at that offset
@@ -265,7 +265,7 @@ func TestThrottledEmptyResponsesProveNoEnd(t *testing.T) {
 		opt kgo.Opt
 	}{
 		"of a compacted log": {batchtest.Log{batchtest.Data(1, 1)}, 5, kgo.WithHooks()},
-		"of a look-ahead":    {batchtest.Log{recordOf(0, 7), batchtest.Commit(1, 7)}, 1, requireMarkers},
+		"of a look-ahead":    {batchtest.Log{rctest.RecordOf(0, 7), batchtest.Commit(1, 7)}, 1, rctest.RequireMarkers},
 	} {
 		t.Run(name, func(t *testing.T) {
 			rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {

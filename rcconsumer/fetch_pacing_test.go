@@ -28,13 +28,13 @@ func caughtUp(c *rcconsumer.Consumer, partition int32) bool {
 
 // afterBusyHandler runs a test once a producer has stopped, without a poll since its first record.
 // The ninth record is the last that is fetched without a poll.
-func afterBusyHandler(t *testing.T, test func(t *testing.T, b *backlog, c *rcconsumer.Consumer, records int)) {
+func afterBusyHandler(t *testing.T, test func(t *testing.T, b *rctest.Backlog, c *rcconsumer.Consumer, records int)) {
 	t.Parallel()
 	for _, records := range []int{9, 15} {
 		t.Run(fmt.Sprint(records, " records"), func(t *testing.T) {
 			rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 				stream := newLiveStream(env, 0, 1)
-				b, c := newBacklog(env, nearby, longPolls)
+				b, c := rctest.NewBacklog(env, nearby, longPolls)
 				startService(c)
 				stream.send(records)
 				env.Sleep(150 * time.Millisecond)
@@ -45,7 +45,7 @@ func afterBusyHandler(t *testing.T, test func(t *testing.T, b *backlog, c *rccon
 }
 
 func TestFirstCaughtUpAfterABusyHandlerIsTrueOnlyAtTheEnd(t *testing.T) {
-	afterBusyHandler(t, func(t *testing.T, b *backlog, c *rcconsumer.Consumer, records int) {
+	afterBusyHandler(t, func(t *testing.T, b *rctest.Backlog, c *rcconsumer.Consumer, records int) {
 		b.Poll(t, c, 0)
 		began := time.Now()
 		require.False(t, caughtUp(c, 0), "it cannot tell")
@@ -67,7 +67,7 @@ func TestCaughtUpAfterAFullBufferIsTrueOnlyAtTheEnd(t *testing.T) {
 			t.Run(fmt.Sprint(name, " ", records), func(t *testing.T) {
 				rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 					stub := env.Stub(0)
-					b, c := newBacklog(env, nearby, longPolls, opt)
+					b, c := rctest.NewBacklog(env, nearby, longPolls, opt)
 					for offset := range records {
 						env.Sleep(100 * time.Millisecond)
 						env.AppendLog(stub, batchtest.Data(offset, offset).Size(rctest.MiB))
@@ -86,7 +86,7 @@ func TestCaughtUpAfterAFullBufferIsTrueOnlyAtTheEnd(t *testing.T) {
 }
 
 func TestLoopOverRecordsEndsAtTheLastOneAfterABusyHandler(t *testing.T) {
-	afterBusyHandler(t, func(t *testing.T, _ *backlog, c *rcconsumer.Consumer, records int) {
+	afterBusyHandler(t, func(t *testing.T, _ *rctest.Backlog, c *rcconsumer.Consumer, records int) {
 		for r, err := range c.Records(rctest.OneSecondContext(t)) {
 			require.NoError(t, err)
 			if caughtUp(c, 0) {
@@ -111,7 +111,7 @@ func TestLoopUntilCaughtUpEndsBesideASteadyProducer(t *testing.T) {
 			rctest.WithEnv(t, 1, 2, func(t *testing.T, env *rctest.Env) {
 				stream := newLiveStream(env, 0, 1)
 				env.Stub(1)
-				b, c := newBacklog(env, nearby)
+				b, c := rctest.NewBacklog(env, nearby)
 				startService(c)
 				var sender sync.WaitGroup
 				defer sender.Wait()
@@ -157,7 +157,7 @@ func (l loopToTheEnd) run(t *testing.T, env *rctest.Env, mayStop func() bool) in
 	if l.takeTurns {
 		opts = append(opts, kgo.MaxConcurrentFetches(1), kgo.FetchMaxWait(20*time.Millisecond))
 	}
-	b, c := newBacklog(env, testnet.Shape{RoundTrip: l.roundTrip}, opts...)
+	b, c := rctest.NewBacklog(env, testnet.Shape{RoundTrip: l.roundTrip}, opts...)
 	unread := func(lag rcconsumer.PartitionLag) bool {
 		return l.byLag && lag.ReadableLag() > 0 || !l.byLag && !lag.CaughtUp()
 	}
@@ -225,7 +225,7 @@ func TestLoopOverAllBrokersEndsBesideASteadyProducer(t *testing.T) {
 func TestEndOffsetStaysOutdatedAcrossALeaderMove(t *testing.T) {
 	rctest.WithEnv(t, 2, 1, func(t *testing.T, env *rctest.Env) {
 		require.NoError(t, env.MoveTopicPartition(rctest.Topic, 0, 1))
-		_, c := newBacklog(env, nearby)
+		_, c := rctest.NewBacklog(env, nearby)
 		startService(c)
 		producer := env.KgoClient(kgo.ProducerLinger(0))
 		for range 40 {
@@ -293,7 +293,7 @@ func TestLoopThatAsksOncePerPartitionEnds(t *testing.T) {
 						env.Stub(p, rctest.BatchesOf(int64(batches), 100, 1000, batchtest.None)...)
 					}
 					start := func() *rcconsumer.Consumer {
-						_, c := newBacklog(env, nearby, opt)
+						_, c := rctest.NewBacklog(env, nearby, opt)
 						return c
 					}
 					requireSingleQuestions(t, partitions, partitions*batches*100, start, func(n int) { time.Sleep(time.Duration(n) * 100 * time.Microsecond) })
@@ -313,9 +313,9 @@ func TestLoopThatAsksOncePerPartitionEndsInAnOutage(t *testing.T) {
 			rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 				env.Stub(0, rctest.BatchesOf(18, 100, 1000, batchtest.None)...)
 				start := func() *rcconsumer.Consumer {
-					b, c := newBacklog(env, nearby)
+					b, c := rctest.NewBacklog(env, nearby)
 					env.Sleep(time.Second) // two responses fill the partition's buffer
-					fail(b.link)
+					fail(b.Link)
 					return c
 				}
 				requireSingleQuestions(t, 1, 1800, start, func(n int) { time.Sleep(time.Duration(n) * 2 * time.Millisecond) })
@@ -329,7 +329,7 @@ func TestQuietPartitionIsCaughtUpAfterTheFirstCallOfTheHandler(t *testing.T) {
 	rctest.WithEnv(t, 1, 2, func(t *testing.T, env *rctest.Env) {
 		env.Stub(0, batchtest.Data(0, 0))
 		stream := newLiveStream(env, 1, 2)
-		b, c := newBacklog(env, nearby, longPolls)
+		b, c := rctest.NewBacklog(env, nearby, longPolls)
 		b.Poll(t, c, 0)
 		stream.send(15)
 		require.True(t, caughtUp(c, 0))
@@ -342,7 +342,7 @@ func TestLastRecordsAfterALongPauseAreCaughtUp(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 				env.Stub(0, batchtest.Data(0, 1))
-				b, c := newBacklog(env, nearby, longPolls)
+				b, c := rctest.NewBacklog(env, nearby, longPolls)
 				b.Poll(t, c, 1)
 				require.False(t, caughtUp(c, 0))
 				c.PauseFetchTopics(rctest.Topic)
@@ -358,14 +358,14 @@ func TestLastRecordsAfterALongPauseAreCaughtUp(t *testing.T) {
 
 func TestQuietPartitionBesideAFullBufferIsCaughtUpOnlyUntilAWrite(t *testing.T) {
 	t.Parallel()
-	for name, change := range map[string]func(*rctest.Env, *rctest.StubPartition, *backlog){
-		"a record": func(env *rctest.Env, quiet *rctest.StubPartition, _ *backlog) {
+	for name, change := range map[string]func(*rctest.Env, *rctest.StubPartition, *rctest.Backlog){
+		"a record": func(env *rctest.Env, quiet *rctest.StubPartition, _ *rctest.Backlog) {
 			env.AppendLog(quiet, batchtest.Data(0, 0))
 		},
-		"a marker": func(env *rctest.Env, quiet *rctest.StubPartition, _ *backlog) {
+		"a marker": func(env *rctest.Env, quiet *rctest.StubPartition, _ *rctest.Backlog) {
 			env.AppendLog(quiet, batchtest.Commit(0, 1))
 		},
-		"a refusal": func(env *rctest.Env, _ *rctest.StubPartition, _ *backlog) {
+		"a refusal": func(env *rctest.Env, _ *rctest.StubPartition, _ *rctest.Backlog) {
 			env.Locked(func() {
 				env.EditListOffsets = func(_ *kmsg.ListOffsetsRequest, resp *kmsg.ListOffsetsResponse) {
 					resp.Topics[0].Partitions[0].ErrorCode = kerr.TopicAuthorizationFailed.Code
@@ -377,7 +377,7 @@ func TestQuietPartitionBesideAFullBufferIsCaughtUpOnlyUntilAWrite(t *testing.T) 
 			rctest.WithEnv(t, 1, 2, func(t *testing.T, env *rctest.Env) {
 				env.Stub(0, rctest.BatchesOf(10, 10, 10_000, batchtest.None)...)
 				quiet := env.Stub(1)
-				b, c := newBacklog(env, nearby, rcconsumer.BufferBytes(100_000))
+				b, c := rctest.NewBacklog(env, nearby, rcconsumer.BufferBytes(100_000))
 				for _, wait := range []time.Duration{time.Second, 10 * time.Millisecond, 77 * time.Millisecond} {
 					env.Sleep(wait)
 					require.True(t, caughtUp(c, 1))
@@ -394,7 +394,7 @@ func TestLeftOutPartitionsCauseFewRequestsInTheLongRun(t *testing.T) {
 	rctest.WithEnv(t, 1, 2, func(t *testing.T, env *rctest.Env) {
 		env.Stub(0, rctest.BatchesOf(10, 10, 10_000, batchtest.None)...)
 		env.Stub(1)
-		b, c := newBacklog(env, nearby, rcconsumer.BufferBytes(100_000))
+		b, c := rctest.NewBacklog(env, nearby, rcconsumer.BufferBytes(100_000))
 		perSecond := func() int {
 			env.Sleep(time.Minute)
 			before := env.ListOffsetsCount()
@@ -446,7 +446,7 @@ func TestScrapesDoNotChangeTheFetching(t *testing.T) {
 	for _, scrapes := range []bool{false, true} {
 		rctest.WithSerialEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 			stream := newLiveStream(env, 0, 1)
-			b, c := newBacklog(env, nearby)
+			b, c := rctest.NewBacklog(env, nearby)
 			startService(c)
 			for range 10 {
 				stream.send(100)
@@ -462,7 +462,7 @@ func TestScrapesDoNotChangeTheFetching(t *testing.T) {
 }
 
 func TestCaughtUpOfMetricsIsTrueOnlyAtTheEnd(t *testing.T) {
-	afterBusyHandler(t, func(t *testing.T, b *backlog, c *rcconsumer.Consumer, records int) {
+	afterBusyHandler(t, func(t *testing.T, b *rctest.Backlog, c *rcconsumer.Consumer, records int) {
 		b.Poll(t, c, 0)
 		require.False(t, c.Metrics().Partitions[0].CaughtUp(), "it cannot tell")
 		for !c.Metrics().Partitions[0].CaughtUp() {
@@ -476,7 +476,7 @@ func TestPollAfterAGetterAwaitsTheHeldRequest(t *testing.T) {
 	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 		const records = 15
 		stub := env.Stub(0)
-		b, c := newBacklog(env, testnet.Shape{}, longPolls)
+		b, c := rctest.NewBacklog(env, testnet.Shape{}, longPolls)
 		env.Sleep(time.Second)
 		c.Positions()
 		for offset := range int64(records) {

@@ -9,6 +9,7 @@ import (
 
 	"example.com/readcommitted/rcconsumer"
 	"example.com/readcommitted/rcconsumer/internal/rctest"
+	"example.com/readcommitted/rcconsumer/internal/testhook"
 )
 
 // withParked runs test when all partitions are parked. Partition 0 has three records, which
@@ -27,7 +28,7 @@ func withParked(t *testing.T, test func(*testing.T, *rctest.Env, *rcconsumer.Con
 func requireParked(t *testing.T, c *rcconsumer.Consumer) {
 	t.Helper()
 	rctest.RequireEmptyPoll(t, c, 3*time.Second)
-	require.Equal(t, 2*rctest.SessionPartitions, rcconsumer.Parked(c))
+	require.Equal(t, 2*rctest.SessionPartitions, testhook.Parked(c))
 }
 
 func TestParkedPartitionsStayFreshWithoutListOffsets(t *testing.T) {
@@ -44,7 +45,7 @@ func TestParkedPartitionsStayFreshWithoutListOffsets(t *testing.T) {
 			}
 			c.Health()
 			c.Metrics()
-			require.Equal(t, 2*rctest.SessionPartitions, rcconsumer.Parked(c), "reports leave partitions parked")
+			require.Equal(t, 2*rctest.SessionPartitions, testhook.Parked(c), "reports leave partitions parked")
 		}
 		env.Locked(func() { require.Len(t, env.ListOffsets, before) })
 	})
@@ -76,7 +77,7 @@ func TestParkedPartitionFollowsChanges(t *testing.T) {
 		}, []int64{3}},
 		"pause": {func(env *rctest.Env, c *rcconsumer.Consumer) {
 			c.PauseFetchTopics(rctest.Topic)
-			require.Zero(env.T, rcconsumer.Parked(c))
+			require.Zero(env.T, testhook.Parked(c))
 			rctest.RequireEmptyPoll(env.T, c, time.Second)
 			c.ResumeFetchTopics(rctest.Topic)
 		}, []int64{3}},
@@ -113,7 +114,7 @@ func TestParkedPartitionsReturnFromAnExpiredFollower(t *testing.T) {
 		c := env.Consumer(kgo.ConsumeTopics(rctest.Topic), kgo.Rack(rctest.Rack), kgo.RecheckPreferredReplicaInterval(10*time.Second),
 			rcconsumer.StableOffsetInterval(time.Hour)) // a refresh would unpark them too
 		rctest.RequireEmptyPoll(t, c, 5*time.Second)
-		require.Equal(t, rctest.SessionPartitions, rcconsumer.Parked(c))
+		require.Equal(t, rctest.SessionPartitions, testhook.Parked(c))
 		require.EqualValues(t, rctest.Follower, env.FetchesSince(env.FetchCount() - 1)[0].Node)
 		rctest.RequireEmptyPoll(t, c, 7*time.Second)
 		require.EqualValues(t, rctest.Leader, env.FetchesSince(env.FetchCount() - 1)[0].Node)

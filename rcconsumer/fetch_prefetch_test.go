@@ -21,7 +21,7 @@ func TestPrefetchBytesLimitsTheBuffer(t *testing.T) {
 	rctest.InBothModes(t, func(t *testing.T, mode kgo.Opt) {
 		rctest.WithEnv(t, 1, 3, func(t *testing.T, env *rctest.Env) {
 			stubBacklog(env, 3, 70)
-			b, c := newBacklog(env, nearby, mode, rcconsumer.PrefetchBytes(rctest.MiB), kgo.FetchMaxPartitionBytes(10*megabyte))
+			b, c := rctest.NewBacklog(env, nearby, mode, rcconsumer.PrefetchBytes(rctest.MiB), kgo.FetchMaxPartitionBytes(10*rctest.Megabyte))
 			for b.Total < 40 {
 				env.Sleep(100 * time.Millisecond)
 				require.Less(t, c.BufferedFetchBytes(), int64(rctest.MiB*5/4))
@@ -35,10 +35,10 @@ func TestPrefetchBytesAdmitsALargerBatch(t *testing.T) {
 	rctest.InBothModes(t, func(t *testing.T, mode kgo.Opt) {
 		rctest.WithEnv(t, 1, 3, func(t *testing.T, env *rctest.Env) {
 			env.Stub(0, rctest.BatchesOf(40, 1, 20_000, batchtest.None)...)
-			env.Stub(1, rctest.BatchesOf(2, 1, megabyte, batchtest.None)...)
+			env.Stub(1, rctest.BatchesOf(2, 1, rctest.Megabyte, batchtest.None)...)
 			env.Stub(2, rctest.BatchesOf(2, 10, 100_000, batchtest.None)...)
-			b, _ := newBacklog(env, nearby, mode, rcconsumer.PrefetchBytes(1))
-			_, longest := b.readTo(40 + 2 + 20)
+			b, _ := rctest.NewBacklog(env, nearby, mode, rcconsumer.PrefetchBytes(1))
+			_, longest := b.ReadTo(40 + 2 + 20)
 			require.Less(t, longest, 100*time.Millisecond)
 		})
 	})
@@ -48,15 +48,15 @@ func TestPausedRecordsDoNotUseUpPrefetchBytes(t *testing.T) {
 	rctest.WithEnv(t, 1, 2, func(t *testing.T, env *rctest.Env) {
 		env.Stub(0, rctest.BatchesOf(2, 10, 100_000, batchtest.None)...)
 		other := env.Stub(1)
-		b, c := newBacklog(env, nearby, rcconsumer.PrefetchBytes(1))
+		b, c := rctest.NewBacklog(env, nearby, rcconsumer.PrefetchBytes(1))
 		b.Poll(t, c, 1)
 		paused := map[string][]int32{rctest.Topic: {0}}
 		c.PauseFetchPartitions(paused)
-		env.AppendLog(other, rctest.BatchesOf(20, 1, backlogRecordBytes, batchtest.None)...)
-		took, _ := b.readTo(1 + 20)
+		env.AppendLog(other, rctest.BatchesOf(20, 1, rctest.BacklogRecordBytes, batchtest.None)...)
+		took, _ := b.ReadTo(1 + 20)
 		require.Less(t, took, 100*time.Millisecond)
 		c.ResumeFetchPartitions(paused)
-		b.readTo(20 + 20)
+		b.ReadTo(20 + 20)
 	})
 }
 
@@ -66,7 +66,7 @@ func TestBacklogsSharePrefetchBytesForASlowHandler(t *testing.T) {
 		for p := range int32(partitions) {
 			env.Stub(p, rctest.BatchesOf(200, 1, 10_000, batchtest.None)...)
 		}
-		b, c := newBacklog(env, nearby, rcconsumer.PrefetchBytes(2*responseRecords*10_000), kgo.FetchMinBytes(megabyte))
+		b, c := rctest.NewBacklog(env, nearby, rcconsumer.PrefetchBytes(2*responseRecords*10_000), kgo.FetchMinBytes(rctest.Megabyte))
 		lastTurn := make([]int, partitions)
 		for b.Total < 500 {
 			lastTurn[b.Poll(t, c, 1)] = b.Total
@@ -82,15 +82,15 @@ func TestBacklogsSharePrefetchBytesForASlowHandler(t *testing.T) {
 }
 
 func TestPrefetchBytesKeepsReadAhead(t *testing.T) {
-	skipLargeBacklog(t)
+	rctest.SkipLargeBacklog(t)
 	const records = 600
 	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 		stubBacklog(env, 1, records)
-		b, c := newBacklog(env, tcp(20*time.Millisecond), rcconsumer.PrefetchBytes(rctest.MiB))
-		b.readUntilAhead()
+		b, c := rctest.NewBacklog(env, rctest.TCP(20*time.Millisecond), rcconsumer.PrefetchBytes(rctest.MiB))
+		b.ReadUntilAhead()
 		env.Sleep(2 * time.Second)
 		require.Less(t, c.BufferedFetchBytes(), int64(24*rctest.MiB))
-		b.readTo(records)
+		b.ReadTo(records)
 	})
 }
 
@@ -107,7 +107,7 @@ func TestPrefetchGrowsOnlyForAFastApplicationNearItsBroker(t *testing.T) {
 		"a slow application":    {link: nearby, handler: time.Millisecond, want: least / 2},
 		"fast only in bursts":   {link: nearby, flush: time.Second, want: least / 2},
 		"a live partition":      {link: nearby, live: 1, want: least / 2},
-		"a slow link":           {link: tcp(5 * time.Millisecond), opts: []kgo.Opt{rcconsumer.ReadAheadConnections(0)}, want: least / 2},
+		"a slow link":           {link: rctest.TCP(5 * time.Millisecond), opts: []kgo.Opt{rcconsumer.ReadAheadConnections(0)}, want: least / 2},
 		"a later PrefetchBytes": {link: nearby, opts: []kgo.Opt{rcconsumer.PrefetchBytes(least)}, want: least / 2},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -115,7 +115,7 @@ func TestPrefetchGrowsOnlyForAFastApplicationNearItsBroker(t *testing.T) {
 				env.Stub(test.live)
 				env.Stub(0, rctest.BatchesOf(records, 1, 10_000, batchtest.None)...)
 				opts := append([]kgo.Opt{rcconsumer.GrowingPrefetchBytes(least, most)}, test.opts...)
-				b, c := newBacklog(env, test.link, append(opts, rctest.SeparateProcess())...)
+				b, c := rctest.NewBacklog(env, test.link, append(opts, rctest.SeparateProcess())...)
 				for b.Total < records {
 					b.Poll(t, c, 1)
 					env.Sleep(test.handler)
@@ -151,8 +151,8 @@ func TestGrownPrefetchEnds(t *testing.T) {
 				for p := range int32(3) {
 					env.Stub(p, rctest.BatchesOf(500, 1, 10_000, batchtest.None)...)
 				}
-				b, c := newBacklog(env, nearby, rcconsumer.GrowingPrefetchBytes(400_000, 1_600_000), rctest.SeparateProcess())
-				b.readTo(800)
+				b, c := rctest.NewBacklog(env, nearby, rcconsumer.GrowingPrefetchBytes(400_000, 1_600_000), rctest.SeparateProcess())
+				b.ReadTo(800)
 				env.Sleep(time.Second)
 				require.True(t, testhook.HoldsRanges(c))
 				latest := &env.FetchesSince(env.FetchCount() - 1)[0].Req

@@ -14,30 +14,6 @@ import (
 	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
 
-// stubAPIVersions makes ApiVersions advertise the given version ranges. The
-// other APIs that a consumer needs keep ranges that kfake supports.
-func stubAPIVersions(env *rctest.Env, ranges map[kmsg.Key][2]int16) {
-	known := map[kmsg.Key][2]int16{
-		kmsg.Fetch: {4, 18}, kmsg.ListOffsets: {0, 10}, kmsg.Metadata: {0, 12}, kmsg.ApiVersions: {0, 4},
-		kmsg.OffsetForLeaderEpoch: {3, 4},
-	}
-	env.ControlKey(int16(kmsg.ApiVersions), func(kreq kmsg.Request) (kmsg.Response, error, bool) {
-		env.KeepControl()
-		resp := kreq.ResponseKind().(*kmsg.ApiVersionsResponse)
-		for k, r := range known {
-			if override, ok := ranges[k]; ok {
-				r = override
-			}
-			key := kmsg.NewApiVersionsResponseApiKey()
-			key.ApiKey = int16(k)
-			key.MinVersion = r[0]
-			key.MaxVersion = r[1]
-			resp.ApiKeys = append(resp.ApiKeys, key)
-		}
-		return resp, nil, true
-	})
-}
-
 // Older request versions have no isolation level, so a broker would return
 // records of open and aborted transactions (KIP-98).
 func TestVersionsWithoutIsolationLevelAreRejected(t *testing.T) {
@@ -55,7 +31,7 @@ func TestVersionsWithoutIsolationLevelAreRejected(t *testing.T) {
 		t.Run(test.name, func(t *testing.T) {
 			rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 				env.Stub(0, batchtest.Data(0, 4))
-				stubAPIVersions(env, map[kmsg.Key][2]int16{test.key: {0, test.max}})
+				rctest.StubAPIVersions(env, map[kmsg.Key][2]int16{test.key: {0, test.max}})
 				c := env.Consumer(rctest.StartFrom(test.start))
 				for range 3 {
 					e := rctest.PollError(t, c)
@@ -76,7 +52,7 @@ func TestVersionsWithoutIsolationLevelAreRejected(t *testing.T) {
 func TestTopicsWithoutIDAreFetchedByName(t *testing.T) {
 	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 		env.Stub(0, batchtest.Data(0, 4))
-		stubAPIVersions(env, map[kmsg.Key][2]int16{kmsg.Metadata: {0, 9}})
+		rctest.StubAPIVersions(env, map[kmsg.Key][2]int16{kmsg.Metadata: {0, 9}})
 		c := env.Consumer(rctest.StartAt(0))
 		require.Equal(t, rctest.OffsetRange(0, 4), rctest.ReadOffsets(t, c, 5))
 		env.Lock()

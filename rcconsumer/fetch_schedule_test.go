@@ -39,12 +39,12 @@ func stubSingleRecords(env *rctest.Env, partitions int32) {
 func TestIdleBrokerLeavesBufferBytesToAnother(t *testing.T) {
 	rctest.WithEnv(t, 2, 2, func(t *testing.T, env *rctest.Env) {
 		stubs := []*rctest.StubPartition{env.Stub(0), env.Stub(1)}
-		b, _ := newBacklog(env, nearby, noReadAhead, longPolls, rcconsumer.BufferBytes(3*rctest.MiB))
+		b, _ := rctest.NewBacklog(env, nearby, noReadAhead, longPolls, rcconsumer.BufferBytes(3*rctest.MiB))
 		for _, stub := range stubs {
 			env.Sleep(6 * time.Second)
 			before := env.FetchCount()
-			env.AppendLog(stub, rctest.BatchesOf(30, 1, backlogRecordBytes, batchtest.None)...)
-			b.readTo(b.Total + 30)
+			env.AppendLog(stub, rctest.BatchesOf(30, 1, rctest.BacklogRecordBytes, batchtest.None)...)
+			b.ReadTo(b.Total + 30)
 			require.Less(t, env.FetchCount()-before, 10)
 		}
 	})
@@ -54,64 +54,64 @@ func TestRequestFitsTheFreePartOfBufferBytes(t *testing.T) {
 	const limit = 400_000
 	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 		env.Stub(0, rctest.BatchesOf(60, 1, 10_000, batchtest.None)...).MaxBatches = 16
-		b, c := newBacklog(env, nearby, rcconsumer.BufferBytes(limit))
+		b, c := rctest.NewBacklog(env, nearby, rcconsumer.BufferBytes(limit))
 		env.Sleep(time.Second)
-		require.LessOrEqual(t, b.fetched(), int64(limit), "no response is discarded")
+		require.LessOrEqual(t, b.Fetched(), int64(limit), "no response is discarded")
 		require.Greater(t, c.BufferedFetchBytes(), int64(limit*7/8))
 	})
 }
 
 func TestBatchThatDoesNotFitIsNotDownloadedAgainUntilItDoes(t *testing.T) {
 	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
-		env.Stub(0, batchtest.Data(0, 0), batchtest.Data(1, 1).Size(backlogRecordBytes))
-		b, _ := newBacklog(env, nearby, rcconsumer.BufferBytes(backlogRecordBytes/2))
+		env.Stub(0, batchtest.Data(0, 0), batchtest.Data(1, 1).Size(rctest.BacklogRecordBytes))
+		b, _ := rctest.NewBacklog(env, nearby, rcconsumer.BufferBytes(rctest.BacklogRecordBytes/2))
 		env.Sleep(100 * time.Millisecond)
-		b.readTo(2)
-		require.Less(t, b.fetched(), int64(3*backlogRecordBytes))
+		b.ReadTo(2)
+		require.Less(t, b.Fetched(), int64(3*rctest.BacklogRecordBytes))
 	})
 }
 
 // The live clients of the quota need the rest of it.
 func TestBacklogTricklesAfterReadAheadHasUsedUpAQuota(t *testing.T) {
-	skipLargeBacklog(t)
+	rctest.SkipLargeBacklog(t)
 	rctest.WithEnv(t, 1, 2, func(t *testing.T, env *rctest.Env) {
 		rctest.NewBulkBroker(env, 1024)
-		quota := limitFetchRate(env, 10*megabyte)
-		b, _ := newBacklog(env, tcp(20*time.Millisecond))
+		quota := limitFetchRate(env, 10*rctest.Megabyte)
+		b, _ := rctest.NewBacklog(env, rctest.TCP(20*time.Millisecond))
 		for throttled := false; !throttled; env.Locked(func() { throttled = len(quota.throttles) > 0 }) {
-			b.readTo(b.Total + 1)
+			b.ReadTo(b.Total + 1)
 		}
 		before := env.FetchCount()
 		for began := time.Now(); time.Since(began) < 3*time.Second; {
-			b.readTo(b.Total + 1)
+			b.ReadTo(b.Total + 1)
 		}
 		require.Less(t, env.FetchCount()-before, 18, "four a second, and the ranges in flight")
 	})
 }
 
 func TestIdleBrokersLeaveBufferBytesToReadAhead(t *testing.T) {
-	skipLargeBacklog(t)
+	rctest.SkipLargeBacklog(t)
 	const brokers, records = 9, 800
 	rctest.WithEnv(t, brokers, brokers, func(t *testing.T, env *rctest.Env) {
 		stubSingleRecords(env, brokers)
 		stubBacklog(env, 1, records)
-		b, _ := newBacklog(env, tcp(100*time.Millisecond), rcconsumer.BufferBytes(48*rctest.MiB))
-		took, _ := b.readTo(records)
+		b, _ := rctest.NewBacklog(env, rctest.TCP(100*time.Millisecond), rcconsumer.BufferBytes(48*rctest.MiB))
+		took, _ := b.ReadTo(records)
 		require.Less(t, took, 15*time.Second, "one connection needs a minute")
 	})
 }
 
 func TestPartitionThatReadAheadReturnsDoesNotWaitForALongPoll(t *testing.T) {
-	skipLargeBacklog(t)
+	rctest.SkipLargeBacklog(t)
 	const records = 400
 	rctest.WithEnv(t, 1, 2, func(t *testing.T, env *rctest.Env) {
 		stubBacklog(env, 1, records)
 		env.Stub(1)
-		b, _ := newBacklog(env, tcp(20*time.Millisecond), longPolls)
-		b.readTo(records)
-		require.Positive(t, b.extraConnections())
+		b, _ := rctest.NewBacklog(env, rctest.TCP(20*time.Millisecond), longPolls)
+		b.ReadTo(records)
+		require.Positive(t, b.ExtraConnections())
 		env.AppendLog(env.Stubs[0], batchtest.Data(records, records))
-		took, _ := b.readTo(records + 1)
+		took, _ := b.ReadTo(records + 1)
 		require.Less(t, took, 200*time.Millisecond)
 	})
 }
@@ -119,10 +119,10 @@ func TestPartitionThatReadAheadReturnsDoesNotWaitForALongPoll(t *testing.T) {
 func TestPauseDoesNotLiftTheBackPressure(t *testing.T) {
 	rctest.WithEnv(t, 1, 4, func(t *testing.T, env *rctest.Env) {
 		stubBacklog(env, 4, 20)
-		_, c := newBacklog(env, nearby, kgo.FetchMaxBytes(megabyte))
+		_, c := rctest.NewBacklog(env, nearby, kgo.FetchMaxBytes(rctest.Megabyte))
 		c.PauseFetchTopics("other")
 		env.Sleep(5 * time.Second)
-		require.Less(t, c.BufferedFetchBytes(), int64(4*megabyte), "two responses, and two for partitions that may be live")
+		require.Less(t, c.BufferedFetchBytes(), int64(4*rctest.Megabyte), "two responses, and two for partitions that may be live")
 	})
 }
 
@@ -135,15 +135,15 @@ func TestBurstsOfLivePartitionsDoNotLiftTheBackPressure(t *testing.T) {
 					env.Stub(p)
 				}
 				stubBacklog(env, 1, 30)
-				_, c := newBacklog(env, nearby)
+				_, c := rctest.NewBacklog(env, nearby)
 				env.Sleep(5 * time.Second)
 				before := c.BufferedFetchBytes()
 				for p := int32(1); p < partitions; p++ {
-					env.AppendLog(env.Stubs[p], rctest.BatchesOf(5, 1, backlogRecordBytes, batchtest.None)...)
+					env.AppendLog(env.Stubs[p], rctest.BatchesOf(5, 1, rctest.BacklogRecordBytes, batchtest.None)...)
 					time.Sleep(gap)
 				}
 				env.Sleep(5 * time.Second)
-				require.InDelta(t, 1.5*megabyte, c.BufferedFetchBytes()-before, 0.6*megabyte)
+				require.InDelta(t, 1.5*rctest.Megabyte, c.BufferedFetchBytes()-before, 0.6*rctest.Megabyte)
 			})
 		})
 	}
@@ -154,7 +154,7 @@ func TestFirstLivePollIsNoLaterOnADistantLink(t *testing.T) {
 	rctest.WithEnv(t, 1, 2, func(t *testing.T, env *rctest.Env) {
 		env.Stub(0, rctest.BatchesOf(3, 1, rctest.MiB, batchtest.None)...)
 		live := env.Stub(1)
-		_, c := newBacklog(env, testnet.Shape{RoundTrip: roundTrip})
+		_, c := rctest.NewBacklog(env, testnet.Shape{RoundTrip: roundTrip})
 		rctest.Eventually(t, "a full buffer", func() bool { return c.BufferedFetchRecords() == 1 })
 		env.AppendLog(live, batchtest.Data(0, 0))
 		env.Sleep(roundTrip + 50*time.Millisecond)
@@ -166,7 +166,7 @@ func TestLivePollsBecomeRareWhileTheBufferStaysFull(t *testing.T) {
 	rctest.WithEnv(t, 1, 2, func(t *testing.T, env *rctest.Env) {
 		stubBacklog(env, 1, 30)
 		env.Stub(1)
-		newBacklog(env, nearby)
+		rctest.NewBacklog(env, nearby)
 		env.Sleep(5 * time.Second)
 		require.InDelta(t, 20, env.FetchesDuring(10*time.Second), 1)
 	})
@@ -187,7 +187,7 @@ func TestIdleLivePartitionDoesNotSlowABacklog(t *testing.T) {
 				env.Stub(0, rctest.BatchesOf(responses, test.polls, rctest.MiB/int(test.polls), batchtest.None)...)
 				env.Stub(1)
 				env.Update(func() { env.FetchDelay = test.fetch })
-				b, c := newBacklog(env, nearby, noReadAhead)
+				b, c := rctest.NewBacklog(env, nearby, noReadAhead)
 				var waited time.Duration
 				for i := range responses * test.polls {
 					began := time.Now()
@@ -207,8 +207,8 @@ func TestIdleLivePartitionDoesNotSlowABacklog(t *testing.T) {
 func TestBacklogsTakeTurnsUnderPrefetchBytesForAFastHandler(t *testing.T) {
 	rctest.WithEnv(t, 1, 4, func(t *testing.T, env *rctest.Env) {
 		stubBacklog(env, 4, 10)
-		b, _ := newBacklog(env, nearby, noReadAhead, rcconsumer.PrefetchBytes(megabyte))
-		b.readTo(20)
+		b, _ := rctest.NewBacklog(env, nearby, noReadAhead, rcconsumer.PrefetchBytes(rctest.Megabyte))
+		b.ReadTo(20)
 		for p := range int32(4) {
 			require.Positive(t, b.Next[p], "partition %d has had a turn", p)
 		}
@@ -227,8 +227,8 @@ func TestRetryDoesNotWaitForALongPoll(t *testing.T) {
 			return nil
 		}
 		env.Stub(1)
-		b, _ := newBacklog(env, nearby, longPolls)
-		took, _ := b.readTo(1)
+		b, _ := rctest.NewBacklog(env, nearby, longPolls)
+		took, _ := b.ReadTo(1)
 		require.Less(t, took, 1200*time.Millisecond)
 	})
 }
@@ -237,16 +237,16 @@ func TestSeeksInQuickSuccessionShareARequest(t *testing.T) {
 	const partitions = 5
 	rctest.WithEnv(t, 1, partitions, func(t *testing.T, env *rctest.Env) {
 		stubSingleRecords(env, partitions)
-		b, c := newBacklog(env, testnet.Shape{}, longPolls)
-		b.readTo(partitions)
+		b, c := rctest.NewBacklog(env, testnet.Shape{}, longPolls)
+		b.ReadTo(partitions)
 		env.Sleep(2 * time.Second)
-		before := b.link.Traffic().Dials
+		before := b.Link.Traffic().Dials
 		for p := range int32(partitions) {
 			rewind(c, p)
 			env.Sleep(100 * time.Microsecond)
 		}
 		rctest.Read(t, c, partitions)
-		require.LessOrEqual(t, b.link.Traffic().Dials-before, 1)
+		require.LessOrEqual(t, b.Link.Traffic().Dials-before, 1)
 	})
 }
 
@@ -254,8 +254,8 @@ func TestIdleSeekTakesOnlyTheLingerAndItsRoundTrips(t *testing.T) {
 	rctest.WithEnv(t, 1, 2, func(t *testing.T, env *rctest.Env) {
 		stubSingleRecords(env, 2)
 		const roundTrip = 100 * time.Microsecond
-		b, c := newBacklog(env, testnet.Shape{RoundTrip: roundTrip}, longPolls)
-		b.readTo(2)
+		b, c := rctest.NewBacklog(env, testnet.Shape{RoundTrip: roundTrip}, longPolls)
+		b.ReadTo(2)
 		env.Sleep(2 * time.Second)
 		rewind(c, 0)
 		require.Equal(t, 1, rctest.Poll(c, time.Millisecond+5*roundTrip).NumRecords())
@@ -271,8 +271,8 @@ func TestIdleSeekTakesOnlyTheLingerAndItsRoundTrips(t *testing.T) {
 func TestSeeksOnADistantLinkShareTheFirstRequest(t *testing.T) {
 	rctest.WithEnv(t, 1, 2, func(t *testing.T, env *rctest.Env) {
 		stubSingleRecords(env, 2)
-		b, c := newBacklog(env, testnet.Shape{RoundTrip: 100 * time.Millisecond}, longPolls)
-		b.readTo(2)
+		b, c := rctest.NewBacklog(env, testnet.Shape{RoundTrip: 100 * time.Millisecond}, longPolls)
+		b.ReadTo(2)
 		env.Sleep(2 * time.Second)
 		rewind(c, 0)
 		env.Sleep(100 * time.Microsecond)
@@ -286,8 +286,8 @@ func TestSeekDoesNotWaitForAFullPartition(t *testing.T) {
 	rctest.WithEnv(t, 1, 2, func(t *testing.T, env *rctest.Env) {
 		env.Stub(0, batchtest.Data(0, 0))
 		full := env.Stub(1)
-		b, c := newBacklog(env, nearby, kgo.FetchMaxPartitionBytes(1))
-		b.readTo(1)
+		b, c := rctest.NewBacklog(env, nearby, kgo.FetchMaxPartitionBytes(1))
+		b.ReadTo(1)
 		env.AppendLog(full, rctest.SingleRecordBatches(0, 9)...)
 		env.Sleep(5 * time.Second)
 		before := c.BufferedFetchRecords()
@@ -302,10 +302,10 @@ func TestFailureAfterAnInterruptIsRetriedAtOnce(t *testing.T) {
 	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 		stubSingleRecords(env, 1)
 		var hook rctest.ErrorHook
-		b, c := newBacklog(env, nearby, longPolls, rcconsumer.WithHooks(&hook))
-		b.readTo(1)
+		b, c := rctest.NewBacklog(env, nearby, longPolls, rcconsumer.WithHooks(&hook))
+		b.ReadTo(1)
 		env.Sleep(2 * time.Second)
-		b.link.Lose(2, kmsg.Fetch) // kgo itself repeats a failed write
+		b.Link.Lose(2, kmsg.Fetch) // kgo itself repeats a failed write
 		rewind(c, 0)
 		require.Equal(t, 1, rctest.Poll(c, 15*time.Millisecond).NumRecords())
 		require.Empty(t, hook.Errors())
@@ -330,7 +330,7 @@ func TestDebugLogSaysWhyFetchingIsSlow(t *testing.T) {
 	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 		stub := env.Stub(0)
 		var log scheduleLog
-		b, c := newBacklog(env, nearby, kgo.WithLogger(&log), rcconsumer.BufferBytes(8*megabyte))
+		b, c := rctest.NewBacklog(env, nearby, kgo.WithLogger(&log), rcconsumer.BufferBytes(8*rctest.Megabyte))
 		latest := func() string {
 			env.Sleep(5 * time.Second)
 			lines := slices.Concat([]string{""}, log.Lines())
@@ -339,14 +339,14 @@ func TestDebugLogSaysWhyFetchingIsSlow(t *testing.T) {
 		require.Empty(t, latest())
 
 		log.level.Store(int32(kgo.LogLevelDebug))
-		require.Contains(t, latest(), fmt.Sprint("max_bytes ", 4*megabyte, " max_bytes_reason the broker's share of BufferBytes"))
+		require.Contains(t, latest(), fmt.Sprint("max_bytes ", 4*rctest.Megabyte, " max_bytes_reason the broker's share of BufferBytes"))
 		require.Len(t, log.Lines(), 1, "equal reasons are not repeated")
-		c.UpdateFetchMaxBytes(50*megabyte, 2*megabyte)
-		require.Contains(t, latest(), fmt.Sprint("partition_bytes ", 2*megabyte))
+		c.UpdateFetchMaxBytes(50*rctest.Megabyte, 2*rctest.Megabyte)
+		require.Contains(t, latest(), fmt.Sprint("partition_bytes ", 2*rctest.Megabyte))
 
-		env.AppendLog(stub, rctest.BatchesOf(30, 1, backlogRecordBytes, batchtest.None)...)
+		env.AppendLog(stub, rctest.BatchesOf(30, 1, rctest.BacklogRecordBytes, batchtest.None)...)
 		require.Contains(t, latest(), "the application has not polled")
-		b.readTo(30)
+		b.ReadTo(30)
 		c.PauseFetchTopics(rctest.Topic)
 		require.Contains(t, latest(), "unpaused")
 		env.Update(func() { env.ThrottleMillis[0] = 8000 })

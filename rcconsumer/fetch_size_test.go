@@ -23,16 +23,16 @@ func TestSlowLinkDeliversEveryRecord(t *testing.T) {
 		opts       []kgo.Opt
 		within     time.Duration
 	}{
-		"within kgo's deadline":        {12, megabyte, nil, 13 * time.Second},
-		"within a longer FetchMaxWait": {18, megabyte, []kgo.Opt{kgo.FetchMaxWait(30 * time.Second)}, 19 * time.Second},
-		"beyond kgo's deadline":        {30, megabyte, nil, 50 * time.Second},
-		"one batch beyond it":          {1, megabyte / 20, nil, time.Minute},
-		"with ReuseRecords":            {1, megabyte / 20, []kgo.Opt{rcconsumer.ReuseRecords()}, time.Minute},
+		"within kgo's deadline":        {12, rctest.Megabyte, nil, 13 * time.Second},
+		"within a longer FetchMaxWait": {18, rctest.Megabyte, []kgo.Opt{kgo.FetchMaxWait(30 * time.Second)}, 19 * time.Second},
+		"beyond kgo's deadline":        {30, rctest.Megabyte, nil, 50 * time.Second},
+		"one batch beyond it":          {1, rctest.Megabyte / 20, nil, time.Minute},
+		"with ReuseRecords":            {1, rctest.Megabyte / 20, []kgo.Opt{rcconsumer.ReuseRecords()}, time.Minute},
 	} {
 		t.Run(name, func(t *testing.T) {
 			rctest.WithEnv(t, 1, test.partitions, func(t *testing.T, env *rctest.Env) {
 				for p := range test.partitions {
-					env.Stub(p, rctest.BatchesOf(1, 10, megabyte/10, batchtest.None)...)
+					env.Stub(p, rctest.BatchesOf(1, 10, rctest.Megabyte/10, batchtest.None)...)
 				}
 				link := env.NewLink()
 				link.SetShape(testnet.Shape{Bandwidth: test.rate})

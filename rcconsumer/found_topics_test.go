@@ -30,7 +30,7 @@ func forEachPattern(t *testing.T, partitions int32, test func(*testing.T, *rctes
 	for name, group := range patternGroups {
 		t.Run(name, func(t *testing.T) {
 			rctest.WithEnv(t, 1, partitions, func(t *testing.T, env *rctest.Env) {
-				test(t, env, slices.Concat(group, []kgo.Opt{kgo.ConsumeTopics("^t$"), kgo.ConsumeRegex(), startAtEnd, kgo.FetchMaxWait(5 * time.Second)}))
+				test(t, env, slices.Concat(group, []kgo.Opt{kgo.ConsumeTopics("^t$"), kgo.ConsumeRegex(), rctest.StartAtEnd, kgo.FetchMaxWait(5 * time.Second)}))
 			})
 		})
 	}
@@ -102,7 +102,7 @@ func TestPatternReadsATopicThatReturnsAfterItsDeletion(t *testing.T) {
 
 func TestGroupThatNeverCommitsRepeatsAFoundTopicOnlyAtFirst(t *testing.T) {
 	rctest.WithEnv(t, 1, 0, func(t *testing.T, env *rctest.Env) {
-		c := env.Consumer(append(patternGroups["classic"][:2:2], kgo.ConsumeTopics("^t$"), kgo.ConsumeRegex(), startAtEnd, rctest.ManualCommit)...)
+		c := env.Consumer(append(patternGroups["classic"][:2:2], kgo.ConsumeTopics("^t$"), kgo.ConsumeRegex(), rctest.StartAtEnd, rctest.ManualCommit)...)
 		env.Sleep(time.Minute)
 		createAged(env, 0)
 		require.Len(t, valuesAfterDiscovery(env, c), 1)
@@ -122,7 +122,7 @@ func TestAdjustmentSeesNoCommitInAFoundTopic(t *testing.T) {
 						starts[rctest.Topic][0] = rctest.Exactly(stored)
 					}
 				})
-				c := env.Consumer(kgo.ConsumerGroup("g"), kgo.ConsumeTopics("^t$"), kgo.ConsumeRegex(), startAtEnd, adjust)
+				c := env.Consumer(kgo.ConsumerGroup("g"), kgo.ConsumeTopics("^t$"), kgo.ConsumeRegex(), rctest.StartAtEnd, adjust)
 				env.Sleep(time.Minute)
 				createAged(env, time.Hour, time.Second)
 				require.Equal(t, want, valuesAfterDiscovery(env, c))
@@ -137,7 +137,7 @@ func TestSlowRebalanceSkipsNothingOfAFoundTopic(t *testing.T) {
 			time.Sleep(40 * time.Second)
 			return nil
 		})
-		c := env.Consumer(kgo.ConsumerGroup("g"), kgo.ConsumeTopics("^t$"), kgo.ConsumeRegex(), startAtEnd, kgo.MetadataMaxAge(10*time.Second), slow)
+		c := env.Consumer(kgo.ConsumerGroup("g"), kgo.ConsumeTopics("^t$"), kgo.ConsumeRegex(), rctest.StartAtEnd, kgo.MetadataMaxAge(10*time.Second), slow)
 		env.Sleep(time.Minute)
 		createAged(env, 0)
 		require.Len(t, valuesAfterDiscovery(env, c), 1)
@@ -157,7 +157,7 @@ func TestRealPatternReadsACreatedTopic(t *testing.T) {
 				kafkatest.EachVirtual(t, kafkatest.Config{}, func(t *testing.T, cluster *kafkatest.Cluster) {
 					first := cluster.Topic(t, kafkatest.TopicConfig{})
 					prefix := first[:strings.LastIndex(first, "-")] // of this test's topics
-					opts := append(slices.Clip(group), kgo.ConsumeTopics("^"+prefix+"-.*$"), kgo.ConsumeRegex(), startAtEnd,
+					opts := append(slices.Clip(group), kgo.ConsumeTopics("^"+prefix+"-.*$"), kgo.ConsumeRegex(), rctest.StartAtEnd,
 						kgo.MetadataMinAge(time.Second), kgo.MetadataMaxAge(2*time.Second))
 					if group != nil {
 						opts = append(opts, kgo.ConsumerGroup(kafkatest.Name(t)))

@@ -59,7 +59,7 @@ func TestGroupStartOffsetMatchesKgo(t *testing.T) {
 		program func(*rctest.Driver)
 	}{
 		{"committed offset", []int64{4}, nil, pollAndCommit},
-		{"at the end without a commit", nil, []kgo.Opt{startAtEnd, rcconsumer.CommitStartOffset(false)}, pollAndCommit},
+		{"at the end without a commit", nil, []kgo.Opt{rctest.StartAtEnd, rcconsumer.CommitStartOffset(false)}, pollAndCommit},
 		{"committed offset overrides ConsumeStartOffset", []int64{4}, []kgo.Opt{kgo.ConsumeStartOffset(kgo.NewOffset().AtEnd())}, pollAndCommit},
 		{"at an offset without a commit", nil, []kgo.Opt{kgo.ConsumeStartOffset(kgo.NewOffset().At(5))}, pollAndCommit},
 		{"out-of-range commit resets to the start", []int64{100}, []kgo.Opt{kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()), rctest.ManualCommit}, func(d *rctest.Driver) {
@@ -226,7 +226,7 @@ func TestSessionCommitsAnAdjustedStartInsideTheLog(t *testing.T) {
 			rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 				env.Produce(rctest.Topic, 0, "a", "b", "c")
 				adjust := rctest.AdjustOffsets(func(starts map[string]map[int32]kgo.Offset) { starts[rctest.Topic][0] = rctest.Exactly(start) })
-				s := newSession(env, adjust, kgo.ConsumeResetOffset(kgo.NoResetOffset()), quiet())
+				s := newSession(env, adjust, kgo.ConsumeResetOffset(kgo.NoResetOffset()), rctest.Quiet())
 				ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 				defer cancel()
 				for ctx.Err() == nil {

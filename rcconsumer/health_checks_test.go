@@ -245,11 +245,11 @@ func TestHealthReportsUnreadableBatch(t *testing.T) {
 }
 
 func TestHealthReportsAnomalyStop(t *testing.T) {
-	test := anomalyCases()[0]
+	test := rctest.AnomalyCases()[0]
 	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
-		stub := env.Stub(0, test.log...)
-		stub.Aborted = test.aborted
-		stub.MaxBatches = test.maxBatches
+		stub := env.Stub(0, test.Log...)
+		stub.Aborted = test.Aborted
+		stub.MaxBatches = test.MaxBatches
 		hc := env.NewHealthConsumer(rctest.StartAt(0), rcconsumer.OnAnomalyDo(rcconsumer.AnomalyFail))
 		_, r := hc.WaitForCause(t, rcconsumer.CauseStopped)
 		require.Contains(t, r.Text, "aborted transaction anomaly")

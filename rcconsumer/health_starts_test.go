@@ -45,7 +45,7 @@ func TestRealRecordThatIsWrittenOnceReadyIsNotSkipped(t *testing.T) {
 				awaitCoordinators(t, cluster, topic)
 				link := testnet.NewLink(cluster.Dial)
 				link.SetShape(testnet.Shape{RoundTrip: 50 * time.Millisecond}) // the writes are faster than the lookup
-				opts := []kgo.Opt{kgo.ConsumeTopics(topic), startAtEnd, link.Option()}
+				opts := []kgo.Opt{kgo.ConsumeTopics(topic), rctest.StartAtEnd, link.Option()}
 				if balancer := rctest.BalancerOpts[protocol]; balancer != nil {
 					opts = append(opts, balancer[0], kgo.ConsumerGroup(kafkatest.Name(t)))
 				}
@@ -67,7 +67,7 @@ func TestUnknownStartDelaysReadinessOnlyOnce(t *testing.T) {
 	t.Run("for at most 5 s", func(t *testing.T) {
 		rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 			failLookups(env)
-			c := env.Consumer(kgo.ConsumeTopics(rctest.Topic), startAtEnd)
+			c := env.Consumer(kgo.ConsumeTopics(rctest.Topic), rctest.StartAtEnd)
 			env.Sleep(4900 * time.Millisecond)
 			require.Contains(t, rctest.Causes(c.Health()), rcconsumer.CauseStarting)
 			env.Sleep(200 * time.Millisecond)

@@ -16,7 +16,6 @@ import (
 	"example.com/readcommitted/internal/testkit/batchtest"
 	"example.com/readcommitted/internal/testkit/kafkatest"
 	"example.com/readcommitted/internal/testkit/kgotest"
-	"example.com/readcommitted/internal/testkit/testnet"
 	"example.com/readcommitted/rcconsumer"
 	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
@@ -24,68 +23,21 @@ import (
 // The tests in this file measure the process heap, so they must not run in
 // parallel.
 
-// heapMeter measures the live heap that a client adds to a Env.
-type heapMeter struct {
-	env  *rctest.Env
-	link *testnet.Link
-	base int64
-}
-
-// stubAll stubs each partition with a log, and returns a heapMeter that excludes
-// the logs.
-func stubAll(env *rctest.Env, partitions int32, log func(partition int32) batchtest.Log) *heapMeter {
-	for p := range partitions {
-		env.Stub(p, log(p)...)
-	}
-	env.EncodeLogs()
-	meter := &heapMeter{env: env, link: env.NewLink()}
-	meter.base = meter.live()
-	return meter
-}
-
-func (meter *heapMeter) opts(more ...kgo.Opt) []kgo.Opt {
-	return append(more, kgo.ConsumeTopics(rctest.Topic), meter.link.Option())
-}
-
-// live lets the client fill its buffer and returns the live bytes. It
-// disconnects while measuring, because kfake keeps a write buffer per connection.
-func (meter *heapMeter) live() int64 {
-	meter.env.Sleep(10 * time.Second)
-	meter.link.Disconnect()
-	defer meter.link.Restore()
-	meter.env.Sleep(time.Second)
-	meter.env.Update(func() { // the brokers' copies of requests grow with the partitions
-		meter.env.Fetches = nil
-		meter.env.ListOffsets = nil
-	})
-	live, _ := heapNow()
-	return live - meter.base
-}
-
-// heapNow returns the live bytes, and the bytes that have been allocated so far.
-func heapNow() (live, allocated int64) {
-	runtime.GC()
-	runtime.GC() // empties the sync.Pools
-	var m runtime.MemStats
-	runtime.ReadMemStats(&m)
-	return int64(m.HeapAlloc), int64(m.TotalAlloc)
-}
-
 func TestReturnedResponsesAreNotRetained(t *testing.T) {
 	rctest.InBothModes(t, testResponsesAreNotRetained)
 }
 
 func testResponsesAreNotRetained(t *testing.T, mode kgo.Opt) {
 	rctest.WithSerialEnv(t, 1, 10, func(t *testing.T, env *rctest.Env) {
-		meter := stubAll(env, 10, func(p int32) batchtest.Log { return rctest.BatchesOf(int64(p)+1, 6, 100_000, batchtest.None) })
-		c := env.Consumer(meter.opts(mode)...)
+		meter := rctest.StubAll(env, 10, func(p int32) batchtest.Log { return rctest.BatchesOf(int64(p)+1, 6, 100_000, batchtest.None) })
+		c := env.Consumer(meter.Opts(mode)...)
 		for o := new(rctest.OrderCheck); o.Total < 55*6; env.Sleep(time.Second) {
 			o.Poll(t, c, 20)
 		}
 		if c.OptValue(rcconsumer.ReuseRecords) == true {
 			rctest.RequireEmptyPoll(t, c, time.Second)
 		}
-		require.Less(t, meter.live(), int64(rctest.MiB))
+		require.Less(t, meter.Live(), int64(rctest.MiB))
 	})
 }
 
@@ -94,7 +46,7 @@ func testResponsesAreNotRetained(t *testing.T, mode kgo.Opt) {
 func TestResponseOfAClonedRecordIsNotRetained(t *testing.T) {
 	const records, every = 4000, 200
 	rctest.WithSerialEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
-		meter := stubAll(env, 1, func(int32) (log batchtest.Log) {
+		meter := rctest.StubAll(env, 1, func(int32) (log batchtest.Log) {
 			for offset := range int64(records) {
 				r := batchtest.At(offset)
 				r.Value = make([]byte, 4000)
@@ -103,7 +55,7 @@ func TestResponseOfAClonedRecordIsNotRetained(t *testing.T) {
 			}
 			return log
 		})
-		c := env.Consumer(meter.opts()...)
+		c := env.Consumer(meter.Opts()...)
 		var kept []*kgo.Record
 		for _, r := range rctest.CollectRecords(t, c, records) {
 			if r.Offset%every == 0 {
@@ -113,7 +65,7 @@ func TestResponseOfAClonedRecordIsNotRetained(t *testing.T) {
 				kept = append(kept, r)
 			}
 		}
-		require.Less(t, meter.live(), int64(rctest.MiB), "the responses have 16 MB")
+		require.Less(t, meter.Live(), int64(rctest.MiB), "the responses have 16 MB")
 		require.Len(t, kept, records/every)
 		runtime.KeepAlive(kept)
 	})
@@ -142,15 +94,15 @@ func testLiveHeapBound(t *testing.T, mode kgo.Opt) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			rctest.WithSerialEnv(t, test.brokers, test.partitions, func(t *testing.T, env *rctest.Env) {
-				meter := stubAll(env, test.partitions, func(int32) batchtest.Log { return rctest.BatchesOf(test.batches, test.records, test.size, test.codec) })
-				c := env.Consumer(meter.opts(mode, rcconsumer.BufferBytes(limit))...)
+				meter := rctest.StubAll(env, test.partitions, func(int32) batchtest.Log { return rctest.BatchesOf(test.batches, test.records, test.size, test.codec) })
+				c := env.Consumer(meter.Opts(mode, rcconsumer.BufferBytes(limit))...)
 				var o rctest.OrderCheck
 				for range 35 {
 					if p := o.Poll(t, c, 10); test.pause {
 						c.PauseFetchPartitions(map[string][]int32{rctest.Topic: {p}})
 					}
 				}
-				live := meter.live()
+				live := meter.Live()
 				t.Logf("%.1f MiB live", float64(live)/rctest.MiB)
 				require.Less(t, live, limit*12/10+test.records*int64(test.size))
 				c.ResumeFetchPartitions(c.PauseFetchPartitions(nil))
@@ -175,13 +127,13 @@ func TestBufferBytesBoundsTheLiveHeapOfManyPartitions(t *testing.T) {
 			measure := func(start int64, polls int) (live int64) {
 				rctest.WithSerialEnv(t, 1, partitions, func(t *testing.T, env *rctest.Env) {
 					backlog.stub(env)
-					meter := stubAll(env, 0, nil)
-					c := env.Consumer(meter.opts(rcconsumer.BufferBytes(limit), kgo.ConsumeStartOffset(kgo.NewOffset().At(start)))...)
+					meter := rctest.StubAll(env, 0, nil)
+					c := env.Consumer(meter.Opts(rcconsumer.BufferBytes(limit), kgo.ConsumeStartOffset(kgo.NewOffset().At(start)))...)
 					var o rctest.OrderCheck
 					for range polls {
 						o.Poll(t, c, 1)
 					}
-					live = meter.live()
+					live = meter.Live()
 				})
 				return live
 			}
@@ -198,13 +150,13 @@ func TestFetchLimitsBoundTheLiveHeapAsInKgo(t *testing.T) {
 	for name, concurrent := range map[string]int{"one fetch": 1, "unlimited": -1} {
 		t.Run(name, func(t *testing.T) {
 			rctest.WithSerialEnv(t, 1, 10, func(t *testing.T, env *rctest.Env) {
-				meter := stubAll(env, 10, func(int32) batchtest.Log { return rctest.BatchesOf(20, 10, 10_000, batchtest.None) })
-				opts := meter.opts(kgo.FetchMaxBytes(rctest.MiB), kgo.MaxConcurrentFetches(concurrent))
+				meter := rctest.StubAll(env, 10, func(int32) batchtest.Log { return rctest.BatchesOf(20, 10, 10_000, batchtest.None) })
+				opts := meter.Opts(kgo.FetchMaxBytes(rctest.MiB), kgo.MaxConcurrentFetches(concurrent))
 				measure := func(c rctest.DirectClient) int64 {
 					new(rctest.OrderCheck).Poll(t, c, 1)
-					live := meter.live()
+					live := meter.Live()
 					c.Close()
-					meter.base += meter.live()
+					meter.Base += meter.Live()
 					return live
 				}
 				ref, ours := measure(env.KgoClient(opts...)), measure(env.Consumer(opts...))
@@ -227,14 +179,14 @@ func TestHeapBoundWithUnevenBatchSizes(t *testing.T) {
 	rctest.InBothModes(t, func(t *testing.T, mode kgo.Opt) {
 		rctest.WithSerialEnv(t, 4, 4, func(t *testing.T, env *rctest.Env) {
 			const limit = 4 * rctest.MiB
-			meter := stubAll(env, 4, func(int32) batchtest.Log {
+			meter := rctest.StubAll(env, 4, func(int32) batchtest.Log {
 				log := rctest.BatchesOf(14000, 1, 0, batchtest.None)
 				log[0] = batchWithValue(0, 1, noise[:10000], batchtest.None)
 				return log
 			})
 			env.Locked(func() { env.FetchDelay = 50 * time.Millisecond })
-			env.Consumer(meter.opts(mode, rcconsumer.BufferBytes(limit))...)
-			live := meter.live()
+			env.Consumer(meter.Opts(mode, rcconsumer.BufferBytes(limit))...)
+			live := meter.Live()
 			require.Less(t, live, int64(limit*12/10+10000))
 		})
 	})
@@ -245,18 +197,18 @@ func TestHeapBoundWhileResponsesAreReplaced(t *testing.T) {
 	rctest.InBothModes(t, func(t *testing.T, mode kgo.Opt) {
 		rctest.WithSerialEnv(t, 3, 3, func(t *testing.T, env *rctest.Env) {
 			const limit = 16 * rctest.MiB
-			meter := stubAll(env, 3, func(int32) (log batchtest.Log) {
+			meter := rctest.StubAll(env, 3, func(int32) (log batchtest.Log) {
 				for i := range int64(400) {
 					log = append(log, batchWithValue(i, 1, noise[:40000], batchtest.Snappy))
 				}
 				return log
 			})
-			c := env.Consumer(meter.opts(mode, rcconsumer.BufferBytes(limit), kgo.FetchMaxPartitionBytes(4*rctest.MiB))...)
+			c := env.Consumer(meter.Opts(mode, rcconsumer.BufferBytes(limit), kgo.FetchMaxPartitionBytes(4*rctest.MiB))...)
 			var o rctest.OrderCheck
 			var worst int64
 			for o.Total < 700 {
 				o.Poll(t, c, 25)
-				worst = max(worst, meter.live())
+				worst = max(worst, meter.Live())
 			}
 			require.Less(t, worst, int64(limit*12/10+40000))
 		})
@@ -270,7 +222,7 @@ func TestHeapBoundWithOccasionalLargeBatches(t *testing.T) {
 		const limit, parts, rounds = 4 * rctest.MiB, 200, 100
 		rctest.WithSerialEnv(t, 1, parts, func(t *testing.T, env *rctest.Env) {
 			rnd, big := rand.New(rand.NewPCG(1, 1)), make([]byte, 200_000)
-			meter := stubAll(env, parts, func(int32) (log batchtest.Log) {
+			meter := rctest.StubAll(env, parts, func(int32) (log batchtest.Log) {
 				for i := range int64(rounds) {
 					v := big[:10]
 					if rnd.IntN(parts) < 2 {
@@ -290,7 +242,7 @@ func TestHeapBoundWithOccasionalLargeBatches(t *testing.T) {
 				})
 			}
 			show(0)
-			c := env.Consumer(meter.opts(mode, rcconsumer.BufferBytes(limit))...)
+			c := env.Consumer(meter.Opts(mode, rcconsumer.BufferBytes(limit))...)
 			var o rctest.OrderCheck
 			for i := 1; i <= rounds; i++ {
 				show(int64(i))
@@ -298,7 +250,7 @@ func TestHeapBoundWithOccasionalLargeBatches(t *testing.T) {
 				o.ReadTo(t, c, i*parts)
 				require.Equal(t, i*parts, o.Total)
 			}
-			live := meter.live()
+			live := meter.Live()
 			require.Less(t, live, int64(limit*12/10+200_000))
 		})
 	})
@@ -310,7 +262,7 @@ func TestHeapBoundWithLegacyMessageSets(t *testing.T) {
 		rctest.WithSerialEnv(t, 4, 4, func(t *testing.T, env *rctest.Env) {
 			const limit = 4 * rctest.MiB
 			v := make([]byte, 7000)
-			meter := stubAll(env, 4, func(int32) (log batchtest.Log) {
+			meter := rctest.StubAll(env, 4, func(int32) (log batchtest.Log) {
 				for i := int64(0); i < 4900; i += 7 {
 					var rs []batchtest.Record
 					for j := range int64(7) {
@@ -322,10 +274,10 @@ func TestHeapBoundWithLegacyMessageSets(t *testing.T) {
 				}
 				return log
 			})
-			c := env.Consumer(meter.opts(mode, rcconsumer.BufferBytes(limit))...)
+			c := env.Consumer(meter.Opts(mode, rcconsumer.BufferBytes(limit))...)
 			env.Sleep(time.Second)
 			new(rctest.OrderCheck).Poll(t, c, 500)
-			live := meter.live()
+			live := meter.Live()
 			require.Less(t, live, int64(limit*12/10+50000))
 		})
 	})
@@ -336,9 +288,9 @@ func TestHeapBoundWhileBatchesWaitForMarkers(t *testing.T) {
 	kafkatest.SkipIfShort(t, "reads large logs, and cannot run in parallel")
 	const limit, partitions, batches = 12 * rctest.MiB, 6, 140
 	rctest.WithSerialEnv(t, 2, partitions, func(t *testing.T, env *rctest.Env) {
-		meter := stubAll(env, partitions, func(int32) (log batchtest.Log) {
+		meter := rctest.StubAll(env, partitions, func(int32) (log batchtest.Log) {
 			for offset := range int64(batches) {
-				log = append(log, recordOf(offset, 7).Size(100_000))
+				log = append(log, rctest.RecordOf(offset, 7).Size(100_000))
 			}
 			return append(log, batchtest.Commit(batches, 7))
 		})
@@ -355,19 +307,19 @@ func TestHeapBoundWhileBatchesWaitForMarkers(t *testing.T) {
 			})
 		}
 		failFrom(batches / 4)
-		c := env.Consumer(meter.opts(requireMarkers, rcconsumer.BufferBytes(limit))...)
-		waiting := meter.live()
+		c := env.Consumer(meter.Opts(rctest.RequireMarkers, rcconsumer.BufferBytes(limit))...)
+		waiting := meter.Live()
 		require.Greater(t, waiting, int64(batches/4*100_000), "one wait fits the room")
 		require.LessOrEqual(t, waiting, int64(limit/2+limit/5), "all waits together do not")
 
 		// Now none fits. Each drops its batches for the next, so the last one may skim with no batches left in memory.
 		failFrom(batches - 20)
-		require.LessOrEqual(t, meter.live(), int64(limit/2+limit/5), "skimming")
+		require.LessOrEqual(t, meter.Live(), int64(limit/2+limit/5), "skimming")
 
 		failFrom(2 * batches)
-		require.Less(t, meter.live(), int64(limit*12/10), "decided")
+		require.Less(t, meter.Live(), int64(limit*12/10), "decided")
 		new(rctest.OrderCheck).ReadTo(t, c, partitions*batches)
-		require.Less(t, meter.live(), int64(rctest.MiB), "returned")
+		require.Less(t, meter.Live(), int64(rctest.MiB), "returned")
 	})
 }
 
@@ -378,7 +330,7 @@ func TestReuseRecordsReusesTheCopiesOfWaitingBatches(t *testing.T) {
 	rctest.WithSerialEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 		var log batchtest.Log
 		for i := range int64(batches) {
-			log = append(log, recordOf(int64(len(log)), i%2).Size(size))
+			log = append(log, rctest.RecordOf(int64(len(log)), i%2).Size(size))
 			if (i/2+i%2*perTxn/2+1)%perTxn == 0 || i >= batches-2 {
 				log = append(log, batchtest.Commit(int64(len(log)), i%2))
 			}
@@ -433,8 +385,8 @@ func TestHeapKeepsNoCopyOfAbortedBatches(t *testing.T) {
 					stub.HW = hw
 				}
 				env.Update(func() { show(first, 0, 0); show(second, 0, 0) })
-				meter := stubAll(env, 0, nil)
-				c := env.Consumer(meter.opts(hook, rcconsumer.ReuseRecords())...)
+				meter := rctest.StubAll(env, 0, nil)
+				c := env.Consumer(meter.Opts(hook, rcconsumer.ReuseRecords())...)
 				rctest.Poll(c, time.Second)
 				for i, end := range ends {
 					env.UpdateOffsets(func() { show(first, end-4, end-1) })
@@ -442,7 +394,7 @@ func TestHeapKeepsNoCopyOfAbortedBatches(t *testing.T) {
 					env.UpdateOffsets(func() { show(first, end, end); show(second, int64(i+1), int64(i+1)) })
 					env.Sleep(200 * time.Millisecond)
 				}
-				require.Less(t, meter.live(), int64(4*rctest.MiB))
+				require.Less(t, meter.Live(), int64(4*rctest.MiB))
 				require.Equal(t, aborting.End(), rctest.Position(c).Next)
 			})
 		})

@@ -31,8 +31,8 @@ var bothHolds = map[rcconsumer.Cause]struct {
 	log  batchtest.Log
 	opts []kgo.Opt
 }{
-	rcconsumer.CauseStopped:  {log: twoEpochs(batchtest.Commit)},
-	rcconsumer.CauseNoMarker: {log: twoEpochs(batchtest.Commit)[:2], opts: []kgo.Opt{requireMarkers}},
+	rcconsumer.CauseStopped:  {log: rctest.TwoEpochs(batchtest.Commit)},
+	rcconsumer.CauseNoMarker: {log: rctest.TwoEpochs(batchtest.Commit)[:2], opts: []kgo.Opt{rctest.RequireMarkers}},
 }
 
 func TestHoldIsLoggedWithoutALogger(t *testing.T) {
@@ -98,7 +98,7 @@ func TestLoopThatReadsToTheEndNoticesAHold(t *testing.T) {
 
 func TestHoldFollowsTheRecordsBeforeIt(t *testing.T) {
 	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
-		env.Stub(0, twoEpochs(batchtest.Commit)...)
+		env.Stub(0, rctest.TwoEpochs(batchtest.Commit)...)
 		c := env.Consumer(rctest.StartAt(0), rcconsumer.OnAnomalyDo(rcconsumer.AnomalyFail))
 		env.Sleep(time.Second)
 		require.NoError(t, rctest.Position(c).Hold)
@@ -120,8 +120,8 @@ func TestErrorsAndRecordsGetPollsOfTheirOwn(t *testing.T) {
 				for p := range int32(healthy) {
 					env.Stub(p, batchtest.Data(0, perPartition-1))
 				}
-				env.Stub(healthy, twoEpochs(batchtest.Commit)...)
-				env.Stub(healthy+1, twoEpochs(batchtest.Abort)...)
+				env.Stub(healthy, rctest.TwoEpochs(batchtest.Commit)...)
+				env.Stub(healthy+1, rctest.TwoEpochs(batchtest.Abort)...)
 				denied := env.Stub(healthy + 2)
 				env.Update(func() { denied.Handler = rctest.Always(rctest.ErrorPartition(kerr.TopicAuthorizationFailed)) })
 				c := env.Consumer(rctest.FirstPartitions(healthy + 3))
@@ -152,7 +152,7 @@ func TestMalformedOutcomesAreAnErrorOfNew(t *testing.T) {
 
 // Producer 1 has no marker for offsets 0, 2 and 4. As on Kafka, the list treats them as a part of its next transaction.
 func TestStatedOutcomeDecidesOnlyItsTransaction(t *testing.T) {
-	modes := map[string][]kgo.Opt{"default": nil, "RequireMarkers": {requireMarkers}, "TrustAbortedList": {trustList}}
+	modes := map[string][]kgo.Opt{"default": nil, "RequireMarkers": {rctest.RequireMarkers}, "TrustAbortedList": {rctest.TrustList}}
 	for name, opts := range modes {
 		for i := range 2 * 2 * 2 * 2 {
 			committed, nextCommitted, start, batches := i&1 == 0, i&2 == 0, int64(i&4/2), i&8/8
@@ -164,8 +164,8 @@ func TestStatedOutcomeDecidesOnlyItsTransaction(t *testing.T) {
 					if !nextCommitted {
 						next = batchtest.Abort(7, 1)
 					}
-					stub := env.Stub(0, recordOf(0, 1), recordOf(1, 2), recordOf(2, 1), batchtest.Data(3, 3), recordOf(4, 1), batchtest.Commit(5, 2),
-						recordOf(6, 1).Epoch(1), next.Epoch(2), batchtest.Data(8, 8))
+					stub := env.Stub(0, rctest.RecordOf(0, 1), rctest.RecordOf(1, 2), rctest.RecordOf(2, 1), batchtest.Data(3, 3), rctest.RecordOf(4, 1), batchtest.Commit(5, 2),
+						rctest.RecordOf(6, 1).Epoch(1), next.Epoch(2), batchtest.Data(8, 8))
 					env.Update(func() {
 						stub.MaxBatches = batches
 						if !nextCommitted {
@@ -192,7 +192,7 @@ func TestStatedOutcomeDecidesOnlyItsTransaction(t *testing.T) {
 
 // The log is healthy, as after the topic of an entry was recreated. Producer 1 aborts offsets 0 and 1, and commits 3 and 4.
 func TestMarkerOverrulesAStatedOutcome(t *testing.T) {
-	modes := map[string][]kgo.Opt{"default": nil, "RequireMarkers": {requireMarkers}, "TrustAbortedList": {trustList}}
+	modes := map[string][]kgo.Opt{"default": nil, "RequireMarkers": {rctest.RequireMarkers}, "TrustAbortedList": {rctest.TrustList}}
 	for name, opts := range modes {
 		for value, overruled := range map[string]int{"t/0@0-1:1=commit,t/0@3-4:1=abort": 2, "t/0@0-9:1=commit": 1, "t/0@0-1:1=abort": 0} {
 			for batches := range 2 {
@@ -202,7 +202,7 @@ func TestMarkerOverrulesAStatedOutcome(t *testing.T) {
 				t.Run(fmt.Sprint(name, " ", value, " ", batches), func(t *testing.T) {
 					t.Setenv(stated.Variable, value)
 					rctest.WithSerialEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
-						r := batchtest.Log{recordOf(0, 1), recordOf(1, 1), batchtest.Abort(2, 1), recordOf(3, 1), recordOf(4, 1), batchtest.Commit(5, 1), batchtest.Data(6, 6)}
+						r := batchtest.Log{rctest.RecordOf(0, 1), rctest.RecordOf(1, 1), batchtest.Abort(2, 1), rctest.RecordOf(3, 1), rctest.RecordOf(4, 1), batchtest.Commit(5, 1), batchtest.Data(6, 6)}
 						stub := env.Stub(0, r...)
 						env.Update(func() {
 							stub.MaxBatches = batches
@@ -237,7 +237,7 @@ func TestStatedCommitWaitsForADistantAbortMarker(t *testing.T) {
 	rctest.WithSerialEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 		var aborted batchtest.Log
 		for offset := range int64(batches) {
-			aborted = append(aborted, recordOf(offset, 1).Size(100_000))
+			aborted = append(aborted, rctest.RecordOf(offset, 1).Size(100_000))
 		}
 		stub := env.Stub(0, append(aborted, batchtest.Abort(batches, 1), batchtest.Data(batches+1, batches+1))...)
 		env.Update(func() { stub.Aborted = batchtest.Aborted(1, 0) })
@@ -249,7 +249,7 @@ func TestMarkerBeyondTheWaitDisprovesAStatedOutcome(t *testing.T) {
 	const batches = 40
 	t.Setenv(stated.Variable, "t/0@0-0:1=abort")
 	rctest.WithSerialEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
-		entries := batchtest.Log{recordOf(0, 1)}
+		entries := batchtest.Log{rctest.RecordOf(0, 1)}
 		for offset := range int64(batches) {
 			entries = append(entries, batchtest.Data(offset+1, offset+1).Size(1_000_000))
 		}
@@ -268,7 +268,7 @@ func TestStatedOutcomeHidesNoOtherMissingMarker(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Setenv(stated.Variable, entry)
 			rctest.WithSerialEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
-				env.Stub(0, twoEpochs(batchtest.Commit)...)
+				env.Stub(0, rctest.TwoEpochs(batchtest.Commit)...)
 				c := env.Consumer(rctest.StartAt(2))
 				require.ErrorContains(t, rctest.PollError(t, c).Err, "offset 2: held")
 			})
@@ -298,7 +298,7 @@ func TestRandomLogsWithStatedOutcomes(t *testing.T) {
 			t.Setenv(stated.Variable, strings.Join(entries, ","))
 
 			if !faulty.RefusesLookAheads { // the LSO never moves
-				reads, _ := faulty.read(t, requireMarkers)
+				reads, _ := faulty.read(t, rctest.RequireMarkers)
 				got := reads[0]
 				require.Empty(t, got.Wrong)
 				require.True(t, !got.Held || l.has(removedMarker), "only a wrong list before a gap is undecidable")

@@ -395,7 +395,7 @@ func (commitTagger) OnCommitRequest(req *kmsg.OffsetCommitRequest) {
 
 func TestHookEditsAutomaticAndOwnCommits(t *testing.T) {
 	rctest.WithEnv(t, 1, 2, func(t *testing.T, env *rctest.Env) {
-		c := env.JoinedConsumer(startAtEnd, kgo.AutoCommitMarks(), rcconsumer.WithHooks(commitTagger{}))
+		c := env.JoinedConsumer(rctest.StartAtEnd, kgo.AutoCommitMarks(), rcconsumer.WithHooks(commitTagger{}))
 		require.Equal(t, "tagged", env.GroupInfo("g").Commits[rctest.Topic][0].Metadata, "the start")
 		env.Produce(rctest.Topic, 1, "a")
 		require.NoError(t, c.CommitRecords(t.Context(), rctest.Read(t, c, 1)...))

@@ -21,19 +21,17 @@ import (
 
 // These are fixed cases of the isolation machine's invariant.
 
-const otherTopic = "other"
-
 // withTwoTopics starts a member of [rctest.Topic] and otherTopic that commits by name.
 func withTwoTopics(t *testing.T, test func(*testing.T, *rctest.Env, *rcconsumer.Consumer), opts ...kgo.Opt) {
 	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
-		require.NoError(t, env.CreateTopic(otherTopic, 1, nil))
-		test(t, env, env.Consumer(rctest.InGroup(append(opts, kgo.ConsumeTopics(rctest.Topic, otherTopic))...)...))
+		require.NoError(t, env.CreateTopic(rctest.OtherTopic, 1, nil))
+		test(t, env, env.Consumer(rctest.InGroup(append(opts, kgo.ConsumeTopics(rctest.Topic, rctest.OtherTopic))...)...))
 	}, kfake.MaxVersions(kversion.V3_9_0()))
 }
 
 // forbid withdraws all ACLs on otherTopic, and waits until the consumer has noticed.
 func forbid(env *rctest.Env, c *rcconsumer.Consumer) {
-	env.Fault(kfake.Fault{Topic: otherTopic, Err: kerr.TopicAuthorizationFailed, Count: -1})
+	env.Fault(kfake.Fault{Topic: rctest.OtherTopic, Err: kerr.TopicAuthorizationFailed, Count: -1})
 	fs := rctest.Poll(c, rctest.Timeout) // it can have the errors of both Fetch and Metadata
 	require.Zero(env.T, fs.NumRecords())
 	require.ErrorIs(env.T, fs.Err(), kerr.TopicAuthorizationFailed)
@@ -42,7 +40,7 @@ func forbid(env *rctest.Env, c *rcconsumer.Consumer) {
 func TestForbiddenTopicFailsOnlyItsOwnOffsets(t *testing.T) {
 	withTwoTopics(t, func(t *testing.T, env *rctest.Env, c *rcconsumer.Consumer) {
 		env.Produce(rctest.Topic, 0, "a", "b")
-		env.Produce(otherTopic, 0, "x")
+		env.Produce(rctest.OtherTopic, 0, "x")
 		rctest.CollectRecords(t, c, 3)
 		forbid(env, c)
 		env.Sleep(time.Second) // a confirmed ID is trusted for a moment
@@ -54,7 +52,7 @@ func TestForbiddenTopicFailsOnlyItsOwnOffsets(t *testing.T) {
 				codes[rt.Topic] = rt.Partitions[0].ErrorCode
 			}
 		})
-		require.Equal(t, map[string]int16{rctest.Topic: 0, otherTopic: kerr.TopicAuthorizationFailed.Code}, codes)
+		require.Equal(t, map[string]int16{rctest.Topic: 0, rctest.OtherTopic: kerr.TopicAuthorizationFailed.Code}, codes)
 		require.EqualValues(t, 2, env.Committed(0))
 		require.Subset(t, rctest.Causes(c.Health()), []rcconsumer.Cause{rcconsumer.CauseCommit, rcconsumer.CauseMissingRight})
 	}, kgo.DisableAutoCommit())
@@ -63,7 +61,7 @@ func TestForbiddenTopicFailsOnlyItsOwnOffsets(t *testing.T) {
 func TestCloseCommitsBesideAForbiddenTopic(t *testing.T) {
 	withTwoTopics(t, func(t *testing.T, env *rctest.Env, c *rcconsumer.Consumer) {
 		env.Produce(rctest.Topic, 0, "a", "b")
-		env.Produce(otherTopic, 0, "x")
+		env.Produce(rctest.OtherTopic, 0, "x")
 		rctest.CollectRecords(t, c, 3)
 		forbid(env, c)
 		env.Sleep(time.Second)
@@ -76,9 +74,9 @@ func TestCloseCommitsBesideAForbiddenTopic(t *testing.T) {
 func TestAbortedTailOfAForbiddenTopicDoesNotFailACommit(t *testing.T) {
 	withTwoTopics(t, func(t *testing.T, env *rctest.Env, c *rcconsumer.Consumer) {
 		env.Produce(rctest.Topic, 0, "a")
-		env.BeginTxn(otherTopic, 0, "x")(false)
+		env.BeginTxn(rctest.OtherTopic, 0, "x")(false)
 		rctest.CollectRecords(t, c, 1)
-		rctest.Eventually(t, "the tail", func() bool { return c.UncommittedOffsets()[otherTopic][0].Offset == 2 })
+		rctest.Eventually(t, "the tail", func() bool { return c.UncommittedOffsets()[rctest.OtherTopic][0].Offset == 2 })
 		forbid(env, c)
 		require.NoError(t, c.CommitUncommittedOffsets(t.Context()))
 		require.EqualValues(t, 1, env.Committed(0))
@@ -88,17 +86,17 @@ func TestAbortedTailOfAForbiddenTopicDoesNotFailACommit(t *testing.T) {
 // A Fetch by name needs a check of the topic ID before a reset.
 func TestForbiddenTopicDoesNotStopTheResetOfAnother(t *testing.T) {
 	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
-		require.NoError(t, env.CreateTopic(otherTopic, 1, nil))
+		require.NoError(t, env.CreateTopic(rctest.OtherTopic, 1, nil))
 		env.Produce(rctest.Topic, 0, "a")
-		env.Produce(otherTopic, 0, "x")
-		c := env.Consumer(kgo.ConsumeTopics(rctest.Topic, otherTopic))
+		env.Produce(rctest.OtherTopic, 0, "x")
+		c := env.Consumer(kgo.ConsumeTopics(rctest.Topic, rctest.OtherTopic))
 		rctest.CollectRecords(t, c, 2)
-		env.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.Metadata}, Topic: otherTopic, Err: kerr.TopicAuthorizationFailed, Count: -1})
+		env.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.Metadata}, Topic: rctest.OtherTopic, Err: kerr.TopicAuthorizationFailed, Count: -1})
 		beyondEnd := map[int32]kgo.EpochOffset{0: {Epoch: -1, Offset: 50}}
-		c.SetOffsets(map[string]map[int32]kgo.EpochOffset{rctest.Topic: beyondEnd, otherTopic: beyondEnd})
+		c.SetOffsets(map[string]map[int32]kgo.EpochOffset{rctest.Topic: beyondEnd, rctest.OtherTopic: beyondEnd})
 		for {
 			fs := rctest.Poll(c, rctest.Timeout)
-			fs.EachError(func(at string, _ int32, err error) { require.Equal(t, otherTopic, at, err) })
+			fs.EachError(func(at string, _ int32, err error) { require.Equal(t, rctest.OtherTopic, at, err) })
 			if fs.NumRecords() > 0 {
 				require.Equal(t, "a", string(fs.Records()[0].Value))
 				return
@@ -109,21 +107,21 @@ func TestForbiddenTopicDoesNotStopTheResetOfAnother(t *testing.T) {
 
 func TestDeletedTopicCausesNoRebalanceUntilItReturns(t *testing.T) {
 	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
-		require.NoError(t, env.CreateTopic(otherTopic, 1, nil))
+		require.NoError(t, env.CreateTopic(rctest.OtherTopic, 1, nil))
 		var assignments atomic.Int32
 		count := func(context.Context, *rcconsumer.Consumer, map[string][]int32) { assignments.Add(1) }
-		c := env.Consumer(rctest.InGroup(kgo.ConsumeTopics(rctest.Topic, otherTopic), kgo.Balancers(kgo.RangeBalancer()), rcconsumer.OnPartitionsAssigned(count))...)
+		c := env.Consumer(rctest.InGroup(kgo.ConsumeTopics(rctest.Topic, rctest.OtherTopic), kgo.Balancers(kgo.RangeBalancer()), rcconsumer.OnPartitionsAssigned(count))...)
 		rctest.Eventually(t, "the assignment", func() bool { return len(c.Positions()) == 2 })
 		env.Sleep(time.Second)
 		deletion := env.Fault( // as Kafka reports it
-			kfake.Fault{Keys: []kmsg.Key{kmsg.Metadata}, Topic: otherTopic, Err: kerr.UnknownTopicOrPartition, Count: -1},
-			kfake.Fault{Keys: []kmsg.Key{kmsg.OffsetFetch}, Topic: otherTopic, Err: kerr.UnknownTopicID, Count: -1})
+			kfake.Fault{Keys: []kmsg.Key{kmsg.Metadata}, Topic: rctest.OtherTopic, Err: kerr.UnknownTopicOrPartition, Count: -1},
+			kfake.Fault{Keys: []kmsg.Key{kmsg.OffsetFetch}, Topic: rctest.OtherTopic, Err: kerr.UnknownTopicID, Count: -1})
 		c.ForceRebalance()
 		env.Sleep(time.Minute)
 		require.EqualValues(t, 2, assignments.Load())
 
 		deletion.Remove()
-		env.Produce(otherTopic, 0, "new")
+		env.Produce(rctest.OtherTopic, 0, "new")
 		require.Equal(t, "new", string(rctest.CollectRecords(t, c, 1)[0].Value))
 	})
 }

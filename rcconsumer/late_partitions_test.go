@@ -48,7 +48,7 @@ func forEachSubscription(t *testing.T, partitions int32, test func(*testing.T, *
 	} {
 		t.Run(name, func(t *testing.T) {
 			rctest.WithEnv(t, 3, partitions, func(t *testing.T, env *rctest.Env) {
-				test(t, env, append(opts, startAtEnd, kgo.FetchMaxWait(5*time.Second)))
+				test(t, env, append(opts, rctest.StartAtEnd, kgo.FetchMaxWait(5*time.Second)))
 			})
 		})
 	}
@@ -99,7 +99,7 @@ func TestStaleBrokerAloneConfirmsNoCount(t *testing.T) {
 		cluster.Produce(t, topic, 0, kafkatest.Values("old"))
 		stale := cluster.Fake().Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.Metadata}, Nodes: []int32{0}, Topic: topic, Err: kerr.UnknownTopicOrPartition, Count: -1})
 		endSilence := cluster.Silence(1)
-		c := consumerOf(t, cluster, kgo.SeedBrokers(cluster.Addrs()[0]), kgo.ConsumeTopics(topic), startAtEnd)
+		c := consumerOf(t, cluster, kgo.SeedBrokers(cluster.Addrs()[0]), kgo.ConsumeTopics(topic), rctest.StartAtEnd)
 		rctest.RequireEmptyPoll(t, c, 2*time.Second)
 		endSilence()
 		stale.Remove()
@@ -117,7 +117,7 @@ func TestHangingBrokerDoesNotDelayAStartAtTheEnd(t *testing.T) {
 				require.NoError(t, cluster.Fake().MoveTopicPartition(topic, 0, 0))
 				defer cluster.Silence(1)()
 				began := time.Now()
-				c := consumerOf(t, cluster, kgo.SeedBrokers(cluster.Addrs()[0]), kgo.ConsumeTopics(topic), startAtEnd)
+				c := consumerOf(t, cluster, kgo.SeedBrokers(cluster.Addrs()[0]), kgo.ConsumeTopics(topic), rctest.StartAtEnd)
 				awaitStart(t, c, topic)
 				require.Less(t, time.Since(began), time.Duration(3-brokers)*time.Second+500*time.Millisecond)
 			})
@@ -158,7 +158,7 @@ func TestFoundPartitionsKeepTheStartOption(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
-				c := env.Consumer(append(test.opts, startAtEnd)...)
+				c := env.Consumer(append(test.opts, rctest.StartAtEnd)...)
 				env.Sleep(time.Minute)
 				if test.before != nil {
 					test.before(c)
@@ -179,7 +179,7 @@ func TestPatternStartsLaterPartitionsAtTheLogStart(t *testing.T) {
 	for name, group := range map[string][]kgo.Opt{"no group": nil, "group": {kgo.ConsumerGroup("g"), kgo.Balancers(kgo.RangeBalancer())}} {
 		t.Run(name, func(t *testing.T) {
 			rctest.WithEnv(t, 1, 0, func(t *testing.T, env *rctest.Env) {
-				c := env.Consumer(append(group, kgo.ConsumeTopics("^t$"), kgo.ConsumeRegex(), startAtEnd)...)
+				c := env.Consumer(append(group, kgo.ConsumeTopics("^t$"), kgo.ConsumeRegex(), rctest.StartAtEnd)...)
 				env.Sleep(time.Minute)
 				require.NoError(t, env.CreateTopic(rctest.Topic, 1, nil))
 				require.Empty(t, valuesAfterDiscovery(env, c))
@@ -203,7 +203,7 @@ func TestFirstCountInACommitsMetadata(t *testing.T) {
 			rctest.WithEnv(t, 1, 2, func(t *testing.T, env *rctest.Env) {
 				env.StoreCommit(0, metadata)
 				env.Produce(rctest.Topic, 1, "a")
-				env.JoinedConsumer(startAtEnd, kgo.AutoCommitMarks())
+				env.JoinedConsumer(rctest.StartAtEnd, kgo.AutoCommitMarks())
 				require.Equal(t, late, env.Committed(1) == 0)
 			})
 		})
@@ -258,7 +258,7 @@ func TestCommitDuringAdjustmentGetsTheFirstCount(t *testing.T) {
 			c.CommitOffsetsSync(ctx, map[string]map[int32]kgo.EpochOffset{topic: {0: {Epoch: -1}}}, nil)
 			return offsets, nil
 		}
-		c := consumerOf(t, cluster, kgo.ConsumerGroup("g"), kgo.ConsumeTopics(topic), startAtEnd, rctest.ManualCommit, kgo.AdjustFetchOffsetsFn(commitStart),
+		c := consumerOf(t, cluster, kgo.ConsumerGroup("g"), kgo.ConsumeTopics(topic), rctest.StartAtEnd, rctest.ManualCommit, kgo.AdjustFetchOffsetsFn(commitStart),
 			rcconsumer.OnOffsetsFetched(func(context.Context, *rcconsumer.Consumer, *kmsg.OffsetFetchResponse) error {
 				assigned.Store(true)
 				return nil
@@ -290,7 +290,7 @@ func TestRealMemberThatJoinsAfterTheGrowthSkipsNothing(t *testing.T) {
 				t.Parallel()
 				kafkatest.EachVirtual(t, kafkatest.Config{}, func(t *testing.T, cluster *kafkatest.Cluster) {
 					topic, group := cluster.Topic(t, kafkatest.TopicConfig{}), kafkatest.Name(t)
-					opts := append(rctest.BalancerOpts[protocol][:1:1], kgo.ConsumerGroup(group), kgo.ConsumeTopics(topic), startAtEnd)
+					opts := append(rctest.BalancerOpts[protocol][:1:1], kgo.ConsumerGroup(group), kgo.ConsumeTopics(topic), rctest.StartAtEnd)
 					first := consumerOf(t, cluster, opts...)
 					awaitAnyCommit(t, cluster, group, topic, 0)
 					first.Close()
@@ -359,7 +359,7 @@ func TestMemberReadsTheFirstCountOfOtherMembersPartitions(t *testing.T) {
 
 func testFirstCountOfOtherMembers(t *testing.T, versions *kversion.Versions) {
 	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
-		opts := []kgo.Opt{startAtEnd, kgo.Balancers(kgo.RangeBalancer()), kgo.AutoCommitMarks(), kgo.MaxVersions(versions)}
+		opts := []kgo.Opt{rctest.StartAtEnd, kgo.Balancers(kgo.RangeBalancer()), kgo.AutoCommitMarks(), kgo.MaxVersions(versions)}
 		env.JoinedConsumer(append(opts, kgo.InstanceID("a"))...)
 		env.AddPartitions(rctest.Topic, 2)
 		env.Produce(rctest.Topic, 1, "a")
@@ -373,5 +373,5 @@ func testFirstCountOfOtherMembers(t *testing.T, versions *kversion.Versions) {
 func TestSessionStoresTheFirstCount(t *testing.T) {
 	rctest.WithETL(t, func(t *testing.T, e *rctest.ETL) {
 		require.Regexp(t, "^[^;]+;partitions=1$", e.WaitCommitted(4))
-	}, startAtEnd)
+	}, rctest.StartAtEnd)
 }

@@ -60,7 +60,7 @@ func TestWhichStartsFollowAnOwnCommit(t *testing.T) {
 			rctest.ForEachBalancer(t, 2, func(t *testing.T, env *rctest.Env, balancer []kgo.Opt) {
 				require.NoError(t, env.CreateTopic("live", 1, nil))
 				env.Produce(rctest.Topic, 1, "old")
-				c := env.JoinedConsumer(append(append(balancer, test.opts...), startAtEnd, rctest.ManualCommit, kgo.ConsumeTopics(rctest.Topic, "live"))...)
+				c := env.JoinedConsumer(append(append(balancer, test.opts...), rctest.StartAtEnd, rctest.ManualCommit, kgo.ConsumeTopics(rctest.Topic, "live"))...)
 				env.Produce(rctest.Topic, 0, "a")
 				r := rctest.Read(t, c, 1)[0]
 				require.Empty(t, env.GroupInfo("g").Commits, "it has not committed yet")
@@ -82,7 +82,7 @@ func TestStartOverwritesNoOwnCommit(t *testing.T) {
 		env.Produce(rctest.Topic, 0, rctest.Values(9)...)
 		link := env.NewLink()
 		link.SetShape(testnet.Shape{RoundTrip: 10 * time.Millisecond})
-		c := env.JoinedConsumer(link.Option(), startAtEnd, rctest.ManualCommit)
+		c := env.JoinedConsumer(link.Option(), rctest.StartAtEnd, rctest.ManualCommit)
 		rctest.Eventually(t, "the start", func() bool { return rctest.Position(c).Next == 9 })
 		c.CommitOffsets(t.Context(), rctest.EpochOffsets(-1, 3), nil)
 		env.Sleep(rctest.CommitInterval / 2)
@@ -99,7 +99,7 @@ func TestRealQuietPartitionOfACommittingLoopOutlastsARestart(t *testing.T) {
 				t.Parallel()
 				kafkatest.EachVirtual(t, kafkatest.Config{}, func(t *testing.T, cluster *kafkatest.Cluster) {
 					topic := cluster.Topic(t, kafkatest.TopicConfig{Partitions: 2})
-					opts := append(rctest.BalancerOpts[protocol][:1:1], kgo.ConsumerGroup(kafkatest.Name(t)), kgo.ConsumeTopics(topic), startAtEnd, rctest.ManualCommit)
+					opts := append(rctest.BalancerOpts[protocol][:1:1], kgo.ConsumerGroup(kafkatest.Name(t)), kgo.ConsumeTopics(topic), rctest.StartAtEnd, rctest.ManualCommit)
 					first := newMember(t, cluster, client, opts...)
 					firstOffsetRead(t, cluster, first, topic, 0)
 					loop, ok := first.(interface{ CommitUncommittedOffsets(context.Context) error })
@@ -125,7 +125,7 @@ func TestRealStartOverwritesNoTransactionalCommit(t *testing.T) {
 				kafkatest.EachVirtual(t, kafkatest.Config{}, func(t *testing.T, cluster *kafkatest.Cluster) {
 					topic, group := cluster.Topic(t, kafkatest.TopicConfig{Partitions: 2}), kafkatest.Name(t)
 					cluster.Produce(t, topic, 0, kafkatest.Values(rctest.Values(2)...))
-					c := consumerOf(t, cluster, rctest.BalancerOpts[protocol][0], kgo.ConsumerGroup(group), kgo.ConsumeTopics(topic), startAtEnd, rctest.ManualCommit)
+					c := consumerOf(t, cluster, rctest.BalancerOpts[protocol][0], kgo.ConsumerGroup(group), kgo.ConsumeTopics(topic), rctest.StartAtEnd, rctest.ManualCommit)
 					kafkatest.Wait(t, "the start offsets", func(context.Context) (string, bool) {
 						at := c.Positions()[topic]
 						return fmt.Sprint(at), len(at) == 2 && at[0].Next == 2 && at[1].Next == 0
@@ -163,7 +163,7 @@ func TestRealStartOverwritesNoTransactionalCommit(t *testing.T) {
 func TestCommitStartOffsetOutlastsATransactionThatAbortsAfterTheStop(t *testing.T) {
 	kafkatest.Virtual(t, kafkatest.Config{}, func(t *testing.T, cluster *kafkatest.Cluster) {
 		topic := cluster.Topic(t, kafkatest.TopicConfig{})
-		opts := []kgo.Opt{kgo.ConsumerGroup("g"), kgo.ConsumeTopics(topic), startAtEnd, rctest.ManualCommit, rcconsumer.CommitStartOffset(true)}
+		opts := []kgo.Opt{kgo.ConsumerGroup("g"), kgo.ConsumeTopics(topic), rctest.StartAtEnd, rctest.ManualCommit, rcconsumer.CommitStartOffset(true)}
 		c := consumerOf(t, cluster, opts...)
 		awaitAnyCommit(t, cluster, "g", topic, 0)
 		cluster.Produce(t, topic, 0, kafkatest.Values(rctest.Values(6)...))
@@ -198,7 +198,7 @@ func beginOffsetCommit(t *testing.T, cluster *kafkatest.Cluster, c *rcconsumer.C
 func TestStartIsSentIfTheCommitsCannotBeRead(t *testing.T) {
 	kafkatest.NeedsSynctests(t)
 	rctest.WithEnv(t, 1, 2, func(t *testing.T, env *rctest.Env) {
-		c := env.JoinedConsumer(startAtEnd, rctest.ManualCommit)
+		c := env.JoinedConsumer(rctest.StartAtEnd, rctest.ManualCommit)
 		env.Produce(rctest.Topic, 0, "a")
 		record := rctest.Read(t, c, 1)[0]
 		fault := env.Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.OffsetFetch}, Err: kerr.CoordinatorLoadInProgress, Count: -1})

@@ -22,41 +22,18 @@ import (
 
 // The tests of this file cover which time counts towards the limit of a wait for a marker.
 
-// fate is what becomes of the aborted record at offset 0 of partition 0.
-type fate string
-
-const (
-	leaked  fate = "leaked"
-	dropped fate = "dropped"
-	held    fate = "held"
-)
-
-// distantEnd has one aborted record, which no list names, and plain records before its end. That is a marker if the
-// record is to be dropped, and else the proof that none was written.
-func distantEnd(megabytes int64, want fate) (log batchtest.Log) {
-	log = append(log, recordOf(0, 7))
-	n := megabytes * 4
-	for offset := int64(1); offset <= n; offset++ {
-		log = append(log, batchtest.Data(offset, offset).Size(250_000))
-	}
-	if want == dropped {
-		return append(log, batchtest.Abort(n+1, 7), batchtest.Data(n+2, n+2))
-	}
-	return append(log, recordOf(n+1, 7).Epoch(1), batchtest.Commit(n+2, 7).Epoch(2))
-}
-
-func awaitFate(t *testing.T, c *rcconsumer.Consumer) fate {
+func awaitFate(t *testing.T, c *rcconsumer.Consumer) rctest.Fate {
 	for range 10_000 {
 		fetches := rctest.Poll(c, 100*time.Millisecond)
 		for r := range fetches.RecordsAll() {
 			if r.Partition == 0 && r.Offset == 0 {
-				return leaked
+				return rctest.Leaked
 			} else if r.Partition == 0 {
-				return dropped
+				return rctest.Dropped
 			}
 		}
 		if _, ok := errors.AsType[*rcconsumer.AnomalyError](fetches.Err()); ok {
-			return held
+			return rctest.Held
 		}
 	}
 	require.FailNow(t, "the partition has stalled")
@@ -69,9 +46,6 @@ func linkOf(env *rctest.Env, bandwidth int) *testnet.Link {
 	return link
 }
 
-// quiet keeps a hold out of the default log.
-func quiet() kgo.Opt { return kgo.WithLogger(new(rctest.WarningLog)) }
-
 func fetchByName() kgo.Opt {
 	versions := kversion.Stable()
 	versions.SetMaxKeyVersion(int16(kmsg.Fetch), 12)
@@ -80,11 +54,11 @@ func fetchByName() kgo.Opt {
 
 // The first read takes 3.5 s. The second takes as long, or four times as long.
 func TestSecondReadOfAKnownEndHasNoLimit(t *testing.T) {
-	for want, opt := range map[fate]kgo.Opt{held: kgo.WithHooks(), dropped: fetchByName()} {
+	for want, opt := range map[rctest.Fate]kgo.Opt{rctest.Held: kgo.WithHooks(), rctest.Dropped: fetchByName()} {
 		for _, second := range []int{4_000_000, 1_000_000} {
 			t.Run(fmt.Sprint(want, " at ", second), func(t *testing.T) {
 				rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
-					stub, link := env.Stub(0, distantEnd(14, want)...), linkOf(env, 4_000_000)
+					stub, link := env.Stub(0, rctest.DistantEnd(14, want)...), linkOf(env, 4_000_000)
 					env.Update(func() {
 						stub.Handler = func(f rctest.PartitionFetch) *kmsg.FetchResponseTopicPartition {
 							if f.Offset == 0 && f.Nth > 0 {
@@ -93,7 +67,7 @@ func TestSecondReadOfAKnownEndHasNoLimit(t *testing.T) {
 							return nil
 						}
 					})
-					require.Equal(t, want, awaitFate(t, env.Consumer(rctest.StartAt(0), link.Option(), opt, quiet())))
+					require.Equal(t, want, awaitFate(t, env.Consumer(rctest.StartAt(0), link.Option(), opt, rctest.Quiet())))
 				})
 			})
 		}
@@ -103,11 +77,11 @@ func TestSecondReadOfAKnownEndHasNoLimit(t *testing.T) {
 // The later assignments have a link on which the proof is 10 s away.
 func TestHoldOutlastsRebalances(t *testing.T) {
 	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
-		env.Stub(0, distantEnd(10, held)...)
+		env.Stub(0, rctest.DistantEnd(10, rctest.Held)...)
 		link := linkOf(env, 20_000_000)
-		c := env.Consumer(rctest.InGroup(link.Option(), kgo.Balancers(kgo.RangeBalancer()), quiet())...)
+		c := env.Consumer(rctest.InGroup(link.Option(), kgo.Balancers(kgo.RangeBalancer()), rctest.Quiet())...)
 		for n := range 9 {
-			require.Equal(t, held, awaitFate(t, c), "after %d rebalances", n)
+			require.Equal(t, rctest.Held, awaitFate(t, c), "after %d rebalances", n)
 			if n == 6 {
 				link.SetShape(testnet.Shape{Bandwidth: 1_000_000})
 			}
@@ -148,20 +122,20 @@ func TestOtherBacklogsUseUpNoWait(t *testing.T) {
 		{name: "small responses", brokers: 1, others: 11, megabytes: 6, bandwidth: 4_000_000, opts: kafkaGo},
 		{name: "a quota", brokers: 1, others: 11, megabytes: 6, quota: 4_000_000},
 	} {
-		for _, want := range []fate{dropped, held} {
+		for _, want := range []rctest.Fate{rctest.Dropped, rctest.Held} {
 			t.Run(fmt.Sprint(test.name, ", ", want), func(t *testing.T) {
 				if test.name != "11 others" {
 					kafkatest.SkipIfShort(t, "moves up to 400 MB")
 				}
 				rctest.WithEnv(t, int(test.brokers), test.others+1, func(t *testing.T, env *rctest.Env) {
-					env.Stub(0, distantEnd(test.megabytes, want)...)
+					env.Stub(0, rctest.DistantEnd(test.megabytes, want)...)
 					for p := range test.others {
 						env.StubReplica(p+1, plain)
 					}
 					if test.quota > 0 {
 						throttleEverySecondResponse(env, test.quota)
 					}
-					c := env.Consumer(append([]kgo.Opt{rctest.FirstPartitions(test.others + 1), linkOf(env, test.bandwidth).Option(), quiet()}, test.opts...)...)
+					c := env.Consumer(append([]kgo.Opt{rctest.FirstPartitions(test.others + 1), linkOf(env, test.bandwidth).Option(), rctest.Quiet()}, test.opts...)...)
 					require.Equal(t, want, awaitFate(t, c))
 					require.Greater(t, env.Elapsed(), markerwait.MaxTime, "the others have no effect")
 					require.Zero(t, expiredWaits(c))
@@ -176,12 +150,12 @@ func TestResponsesInFlightFromOtherBrokersUseUpNoWait(t *testing.T) {
 	const brokers, others = 4, 33
 	plain := plainLog(3, false)
 	rctest.WithEnv(t, brokers, others+1, func(t *testing.T, env *rctest.Env) {
-		env.Stub(0, distantEnd(8, dropped)...)
+		env.Stub(0, rctest.DistantEnd(8, rctest.Dropped)...)
 		for p := int32(1); p <= others; p++ {
 			require.NoError(t, env.MoveTopicPartition(rctest.Topic, p, 1+p%(brokers-1)))
 			env.StubReplica(p, plain)
 		}
-		require.Equal(t, dropped, awaitFate(t, env.Consumer(rctest.FirstPartitions(others+1), linkOf(env, 4_000_000).Option())))
+		require.Equal(t, rctest.Dropped, awaitFate(t, env.Consumer(rctest.FirstPartitions(others+1), linkOf(env, 4_000_000).Option())))
 	})
 }
 
@@ -201,7 +175,7 @@ func TestEarlierTrafficMakesNoThrottleAPartitionsOwn(t *testing.T) {
 		for p := range int32(others) {
 			env.StubReplica(p+1, plain)
 		}
-		log := batchtest.Log{recordOf(earlier, 7)}
+		log := batchtest.Log{rctest.RecordOf(earlier, 7)}
 		for offset := int64(earlier + 1); offset < earlier+24; offset++ {
 			log = append(log, batchtest.Data(offset, offset).Size(250_000))
 		}
@@ -215,22 +189,22 @@ func TestEarlierTrafficMakesNoThrottleAPartitionsOwn(t *testing.T) {
 
 func TestPauseOfTheBrokerUsesUpNoWait(t *testing.T) {
 	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
-		env.Stub(0, distantEnd(8, dropped)...)
+		env.Stub(0, rctest.DistantEnd(8, rctest.Dropped)...)
 		c := env.Consumer(rctest.StartAt(0), linkOf(env, 20_000_000).Option())
 		rctest.RequireEmptyPoll(t, c, 150*time.Millisecond)
 		env.Update(func() { env.HangFetch[0] = true })
 		rctest.RequireEmptyPoll(t, c, 9*time.Second)
 		env.Update(func() { env.HangFetch[0] = false })
-		require.Equal(t, dropped, awaitFate(t, c))
+		require.Equal(t, rctest.Dropped, awaitFate(t, c))
 	})
 }
 
 func TestIdleBrokersWithTheOnlySlotUseUpNoWait(t *testing.T) {
 	rctest.WithEnv(t, 3, 3, func(t *testing.T, env *rctest.Env) {
-		env.Stub(0, distantEnd(20, dropped)...)
+		env.Stub(0, rctest.DistantEnd(20, rctest.Dropped)...)
 		env.Stub(1)
 		env.Stub(2)
-		require.Equal(t, dropped, awaitFate(t, env.Consumer(rctest.FirstPartitions(3), kgo.MaxConcurrentFetches(1))))
+		require.Equal(t, rctest.Dropped, awaitFate(t, env.Consumer(rctest.FirstPartitions(3), kgo.MaxConcurrentFetches(1))))
 	})
 }
 
@@ -247,14 +221,14 @@ func TestOutageUsesUpNoWait(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
-				stub, link := env.Stub(0, distantEnd(8, dropped)...), linkOf(env, 4_000_000)
-				c := env.Consumer(rctest.StartAt(0), link.Option(), quiet())
+				stub, link := env.Stub(0, rctest.DistantEnd(8, rctest.Dropped)...), linkOf(env, 4_000_000)
+				c := env.Consumer(rctest.StartAt(0), link.Option(), rctest.Quiet())
 				rctest.RequireEmptyPoll(t, c, time.Second)
 				restore := fail(env, stub, link)
 				rctest.RequireEmptyPoll(t, c, time.Minute)
 				require.NotEmpty(t, c.Health().Reasons)
 				restore()
-				require.Equal(t, dropped, awaitFate(t, c))
+				require.Equal(t, rctest.Dropped, awaitFate(t, c))
 			})
 		})
 	}
@@ -269,7 +243,7 @@ func TestLookAheadThatHangsEndsTheWaitAfterOneTimeout(t *testing.T) {
 				env.HangFetch = map[int32]bool{0: req.IsolationLevel == 0}
 			}
 		})
-		rctest.Read(t, env.Consumer(rctest.StartAt(0), quiet()), 3)
+		rctest.Read(t, env.Consumer(rctest.StartAt(0), rctest.Quiet()), 3)
 		require.Less(t, env.Elapsed(), 25*time.Second)
 	})
 }

@@ -20,7 +20,7 @@ import (
 // The tests of this file cover what the wait for markers saves, and that it takes no risk for that.
 
 func inBothModes(t *testing.T, partitions int32, test func(*testing.T, *rctest.Env, kgo.Opt)) {
-	for name, mode := range map[string]kgo.Opt{"default": kgo.ClientID("default"), "RequireMarkers": requireMarkers} {
+	for name, mode := range map[string]kgo.Opt{"default": kgo.ClientID("default"), "RequireMarkers": rctest.RequireMarkers} {
 		t.Run(name, func(t *testing.T) {
 			rctest.WithEnv(t, 1, partitions, func(t *testing.T, env *rctest.Env) { test(t, env, mode) })
 		})
@@ -95,7 +95,7 @@ func TestTailOfShortTransactionsNeedsNoLookAhead(t *testing.T) {
 
 func TestLookAheadFollowsWhenTheLSOStopsMoving(t *testing.T) {
 	inBothModes(t, 1, func(t *testing.T, env *rctest.Env, mode kgo.Opt) {
-		stub := env.Stub(0, batchtest.Data(0, 0), recordOf(1, 7), recordOf(2, 8), batchtest.Commit(3, 7))
+		stub := env.Stub(0, batchtest.Data(0, 0), rctest.RecordOf(1, 7), rctest.RecordOf(2, 8), batchtest.Commit(3, 7))
 		env.Update(func() { stub.LSO = 1 })
 		c := env.Consumer(rctest.StartAt(0), mode)
 		rctest.Read(t, c, 1)
@@ -107,7 +107,7 @@ func TestLookAheadFollowsWhenTheLSOStopsMoving(t *testing.T) {
 
 // withCopies returns a consumer whose look-ahead has read offsets 1 to 3, of which offset 1 is producer 8's.
 func withCopies(t *testing.T, env *rctest.Env, opts ...kgo.Opt) (*rcconsumer.Consumer, *rctest.StubPartition) {
-	stub := env.Stub(0, recordOf(0, 7), recordOf(1, 8).Size(600_000), batchtest.Data(2, 2), batchtest.Commit(3, 7))
+	stub := env.Stub(0, rctest.RecordOf(0, 7), rctest.RecordOf(1, 8).Size(600_000), batchtest.Data(2, 2), batchtest.Commit(3, 7))
 	env.Update(func() { stub.LSO = 1 })
 	c := env.Consumer(append(opts, rctest.StartAt(0))...)
 	require.Equal(t, []int64{0}, rctest.ReadOffsets(t, c, 1))
@@ -117,7 +117,7 @@ func withCopies(t *testing.T, env *rctest.Env, opts ...kgo.Opt) (*rcconsumer.Con
 func TestCopyFromALookAheadNeedsItsOwnMarker(t *testing.T) {
 	for name, rest := range map[string]batchtest.Log{
 		"no marker, so the limit ends the wait": {batchtest.Data(4, 7)},
-		"a gap before another marker":           {recordOf(6, 8), batchtest.Commit(7, 8)},
+		"a gap before another marker":           {rctest.RecordOf(6, 8), batchtest.Commit(7, 8)},
 	} {
 		t.Run(name, func(t *testing.T) {
 			rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
@@ -133,7 +133,7 @@ func TestCopyFromALookAheadNeedsItsOwnMarker(t *testing.T) {
 
 func TestCopyWaitsForAnLSOAtReadCommitted(t *testing.T) {
 	inBothModes(t, 1, func(t *testing.T, env *rctest.Env, mode kgo.Opt) {
-		stub := env.Stub(0, recordOf(0, 7), recordOf(1, 8), batchtest.Commit(2, 8), batchtest.Commit(3, 7))
+		stub := env.Stub(0, rctest.RecordOf(0, 7), rctest.RecordOf(1, 8), batchtest.Commit(2, 8), batchtest.Commit(3, 7))
 		env.Update(func() {
 			stub.LSO = 1
 			env.EditFetch = func(req *kmsg.FetchRequest, resp *kmsg.FetchResponse) {
@@ -156,7 +156,7 @@ func TestNewLeaderVoidsTheCopies(t *testing.T) {
 		require.NoError(t, env.MoveTopicPartition(rctest.Topic, 0, 1))
 		c.ForceMetadataRefresh()
 		rctest.RequireEmptyPoll(t, c, time.Minute)
-		env.Stub(0, recordOf(0, 7), batchtest.Commit(1, 7), recordOf(2, 8), batchtest.Abort(3, 8), batchtest.Data(4, 4))
+		env.Stub(0, rctest.RecordOf(0, 7), batchtest.Commit(1, 7), rctest.RecordOf(2, 8), batchtest.Abort(3, 8), batchtest.Data(4, 4))
 		require.Equal(t, []int64{4}, rctest.Offsets(rctest.Poll(c, time.Minute)))
 	})
 }
@@ -228,14 +228,14 @@ func TestTurnsKeepTheFetchOrder(t *testing.T) {
 // Offset 0 is read again, because a gap precedes its marker. That has wasted no range of read-ahead.
 func TestSecondReadBeforeABacklogDoesNotPauseReadAhead(t *testing.T) {
 	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
-		log := batchtest.Log{recordOf(0, 7), batchtest.Data(5, 5).Size(600_000), batchtest.Data(6, 6).Size(600_000), batchtest.Commit(7, 7)}
+		log := batchtest.Log{rctest.RecordOf(0, 7), batchtest.Data(5, 5).Size(600_000), batchtest.Data(6, 6).Size(600_000), batchtest.Commit(7, 7)}
 		for offset := int64(8); offset < 128; offset++ {
 			log = append(log, batchtest.Data(offset, offset).Size(250_000))
 		}
 		env.Stub(0, log...)
 		env.Update(func() { env.FetchDelay = 200 * time.Millisecond })
 		var runs rctest.AheadRuns
-		c := env.Consumer(rctest.StartAt(0), requireMarkers, rcconsumer.WithSlog(slog.New(runs.Handler())))
+		c := env.Consumer(rctest.StartAt(0), rctest.RequireMarkers, rcconsumer.WithSlog(slog.New(runs.Handler())))
 		rctest.Read(t, c, 123)
 		c.Close()
 		require.Positive(t, runs.Count())
@@ -247,10 +247,10 @@ func TestListThatAgreesSavesTheSecondReadAcrossAGap(t *testing.T) {
 		mode   kgo.Opt
 		listed bool
 		reads  int
-	}{{kgo.ClientID("default"), false, 1}, {kgo.ClientID("default"), true, 2}, {requireMarkers, false, 2}} {
+	}{{kgo.ClientID("default"), false, 1}, {kgo.ClientID("default"), true, 2}, {rctest.RequireMarkers, false, 2}} {
 		t.Run(fmt.Sprint(test.listed, test.reads), func(t *testing.T) {
 			rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
-				stub := env.Stub(0, recordOf(0, 7), batchtest.Data(2, 2), batchtest.Commit(3, 7))
+				stub := env.Stub(0, rctest.RecordOf(0, 7), batchtest.Data(2, 2), batchtest.Commit(3, 7))
 				reads := 0
 				env.Update(func() {
 					stub.MaxBatches = 1

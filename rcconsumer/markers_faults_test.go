@@ -14,6 +14,7 @@ import (
 	"example.com/readcommitted/internal/testkit/testnet"
 	"example.com/readcommitted/rcconsumer"
 	"example.com/readcommitted/rcconsumer/internal/rctest"
+	"example.com/readcommitted/rcconsumer/internal/testhook"
 )
 
 func TestWaitKeepsToTheOrdinaryLimits(t *testing.T) {
@@ -79,7 +80,7 @@ func TestSeekAfterAWrongVerdictReadsAgain(t *testing.T) {
 
 func TestSeekBeforeTheMarkerForgetsAListedAbort(t *testing.T) {
 	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
-		stub := env.Stub(0, recordOf(1, 7), batchtest.Data(2, 2))
+		stub := env.Stub(0, rctest.RecordOf(1, 7), batchtest.Data(2, 2))
 		env.Update(func() {
 			stub.Aborted = batchtest.Aborted(7, 1)
 			stub.MaxBatches = 1
@@ -94,7 +95,7 @@ func TestSeekBeforeTheMarkerForgetsAListedAbort(t *testing.T) {
 
 func TestSeekAfterALeakFollowsTheMarker(t *testing.T) {
 	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
-		stub := env.Stub(0, batchtest.Data(0, 0), recordOf(1, 7))
+		stub := env.Stub(0, batchtest.Data(0, 0), rctest.RecordOf(1, 7))
 		env.Update(func() { stub.MaxBatches = 1 })
 		c := env.Consumer(rctest.StartAt(0))
 		require.Equal(t, []int64{0, 1}, rctest.ReadOffsets(t, c, 2))
@@ -121,7 +122,7 @@ func TestRetentionAfterAnEvictionSkipsNothingElse(t *testing.T) {
 		c := env.Consumer(rctest.StartAt(1), kgo.ConsumeResetOffset(kgo.NewOffset().AtEnd()))
 		rctest.Eventually(t, "the records", func() bool { return c.BufferedFetchRecords() == 4 })
 		env.Update(func() { stub.Start = 3 })
-		rcconsumer.Evict(c, rctest.Topic, 0)
+		testhook.Evict(c, rctest.Topic, 0)
 		require.Equal(t, []int64{3, 4}, rctest.ReadOffsets(t, c, 2))
 	})
 }

@@ -329,7 +329,7 @@ func TestRandomFaultyLogs(t *testing.T) {
 
 			require.True(t, c.Faulty || !warned)
 			if len(c.logs) == 1 && len(c.Rebalances) == 0 && len(reads[0].Wrong) > 0 && !warned { // a rebalance hides a late marker
-				_, controlWarned := c.read(t, trustList)
+				_, controlWarned := c.read(t, rctest.TrustList)
 				require.False(t, controlWarned)
 			}
 		})

@@ -27,7 +27,7 @@ const justAfterLimit = markerwait.MaxTime + 300*time.Millisecond
 // longTxn returns n records of producer 7 with the given size, their marker and a plain record.
 func longTxn(n int64, size int, marker func(offset, producer int64) batchtest.Batch) (log batchtest.Log) {
 	for offset := range n {
-		log = append(log, recordOf(offset, 7).Size(size))
+		log = append(log, rctest.RecordOf(offset, 7).Size(size))
 	}
 	return append(log, marker(n, 7), batchtest.Data(n+1, n+1))
 }
@@ -59,12 +59,12 @@ func lookAheads(env *rctest.Env) (n int) {
 }
 
 func TestTrustAbortedListWaitsForNothing(t *testing.T) {
-	_, err := rcconsumer.New(requireMarkers, trustList)
+	_, err := rcconsumer.New(rctest.RequireMarkers, rctest.TrustList)
 	require.ErrorContains(t, err, "RequireMarkers cannot be combined with TrustAbortedList")
 
 	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
-		env.Stub(0, recordOf(5, 7), recordOf(6, 7).Epoch(1), recordOf(7, 8), batchtest.Abort(8, 8))
-		require.Equal(t, []int64{5, 6}, rctest.ReadOffsets(t, env.Consumer(rctest.StartAt(0), trustList), 2))
+		env.Stub(0, rctest.RecordOf(5, 7), rctest.RecordOf(6, 7).Epoch(1), rctest.RecordOf(7, 8), batchtest.Abort(8, 8))
+		require.Equal(t, []int64{5, 6}, rctest.ReadOffsets(t, env.Consumer(rctest.StartAt(0), rctest.TrustList), 2))
 		require.Len(t, slices.DeleteFunc(env.FetchesSince(0), func(f *rctest.RecordedFetch) bool { return f.Bytes == 0 }), 1)
 	})
 }
@@ -121,9 +121,9 @@ func TestTimerEndsTheWaitAndKeepsTheRead(t *testing.T) {
 
 func TestEachTransactionHasItsOwnTime(t *testing.T) {
 	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
-		log := batchtest.Log{recordOf(0, 0), batchtest.Data(1, 1)}
+		log := batchtest.Log{rctest.RecordOf(0, 0), batchtest.Data(1, 1)}
 		for i := int64(1); i < 10; i++ { // each transaction takes 3 s, and begins before the previous one ends
-			log = append(log, recordOf(2*i, i), batchtest.Abort(2*i+1, i-1))
+			log = append(log, rctest.RecordOf(2*i, i), batchtest.Abort(2*i+1, i-1))
 		}
 		slowly(env, append(log, batchtest.Abort(20, 9), batchtest.Data(21, 21)))
 		c := env.Consumer(rctest.StartAt(0), oneBatchFirst)
@@ -169,7 +169,7 @@ func TestTimeThatTheApplicationCausesDoesNotCount(t *testing.T) {
 // The look-ahead fails once. The next one needs the only slot, which the application keeps for 10 s at a time.
 func TestSlowApplicationUsesUpNoWaitAfterAFailedLookAhead(t *testing.T) {
 	rctest.WithEnv(t, 1, 2, func(t *testing.T, env *rctest.Env) {
-		stub := env.Stub(0, recordOf(0, 7), batchtest.Data(1, 1), recordOf(2, 8), batchtest.Abort(3, 7))
+		stub := env.Stub(0, rctest.RecordOf(0, 7), batchtest.Data(1, 1), rctest.RecordOf(2, 8), batchtest.Abort(3, 7))
 		env.Stub(1, rctest.BatchesOf(10, 1, 500_000, batchtest.None)...)
 		env.Update(func() {
 			stub.LSO = 2
@@ -243,12 +243,12 @@ func TestAnyListDropsAllBatchesOfAWaitingTransaction(t *testing.T) {
 // Compaction has removed the abort marker at offset 2 since the first response.
 func TestListedAbortEndsAtAGap(t *testing.T) {
 	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
-		stub := env.Stub(0, recordOf(0, 7), batchtest.Data(1, 1))
+		stub := env.Stub(0, rctest.RecordOf(0, 7), batchtest.Data(1, 1))
 		env.Update(func() { stub.Aborted = batchtest.Aborted(7, 0) })
 		c := env.Consumer(rctest.StartAt(0), oneBatchFirst)
 		require.Equal(t, []int64{1}, rctest.ReadOffsets(t, c, 1))
 		env.Update(func() { stub.Aborted = nil })
-		env.AppendLog(stub, recordOf(3, 7))
+		env.AppendLog(stub, rctest.RecordOf(3, 7))
 		require.Equal(t, []int64{3}, rctest.ReadOffsets(t, c, 1))
 	})
 }
@@ -325,7 +325,7 @@ func TestFailedLookAheadIsNoError(t *testing.T) {
 				require.NotContains(t, rctest.Causes(c.Health()), rcconsumer.CauseFetch)
 			})
 		})
-		for mode, opt := range map[string]kgo.Opt{"default": kgo.WithHooks(), "RequireMarkers": requireMarkers} {
+		for mode, opt := range map[string]kgo.Opt{"default": kgo.WithHooks(), "RequireMarkers": rctest.RequireMarkers} {
 			if mode != "default" && name == "a corrupt batch" { // see TestCorruptBatchBeforeAMarkerInvitesNoSkip
 				continue
 			}
@@ -360,7 +360,7 @@ func TestRefusalOfLookAheadsLastsUntilTheNextConnection(t *testing.T) {
 				return p
 			}
 		})
-		c := env.Consumer(rctest.StartAt(0), requireMarkers, link.Option())
+		c := env.Consumer(rctest.StartAt(0), rctest.RequireMarkers, link.Option())
 		rctest.RequireEmptyPoll(t, c, time.Second)
 		env.Update(func() { stub.Handler = nil })
 		rctest.RequireEmptyPoll(t, c, 3*time.Second)
@@ -377,7 +377,7 @@ func TestListDecidesBeforeACorruptBatch(t *testing.T) {
 	for _, batches := range []int{0, 1} {
 		t.Run(fmt.Sprint("limit ", batches), func(t *testing.T) {
 			rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
-				stub := env.Stub(0, recordOf(0, 7), recordOf(1, 8), batchtest.Data(2, 2).Flip(-1), batchtest.Commit(3, 7))
+				stub := env.Stub(0, rctest.RecordOf(0, 7), rctest.RecordOf(1, 8), batchtest.Data(2, 2).Flip(-1), batchtest.Commit(3, 7))
 				env.Update(func() {
 					stub.MaxBatches = batches
 					stub.Aborted = batchtest.Aborted(8, 1)
@@ -405,7 +405,7 @@ func TestUnwrittenMarkerHoldsOnlyItsPartition(t *testing.T) {
 	for _, batches := range []int{0, 1} {
 		t.Run(fmt.Sprint("limit ", batches), func(t *testing.T) {
 			rctest.WithEnv(t, 1, 2, func(t *testing.T, env *rctest.Env) {
-				stub, other := env.Stub(0, twoEpochs(batchtest.Commit)[1:]...), env.Stub(1)
+				stub, other := env.Stub(0, rctest.TwoEpochs(batchtest.Commit)[1:]...), env.Stub(1)
 				env.Update(func() { stub.MaxBatches = batches })
 				c := env.Consumer(rctest.FirstPartitions(2))
 				var stop *rcconsumer.AnomalyError
@@ -438,7 +438,7 @@ func TestListDecidesAtAnyOtherMissingMarker(t *testing.T) {
 		for _, batches := range []int{0, 1} {
 			t.Run(fmt.Sprint(name, ", limit ", batches), func(t *testing.T) {
 				rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
-					stub := env.Stub(0, slices.Concat(batchtest.Log{recordOf(1, 7)}, test.next, batchtest.Log{batchtest.Data(5, 5)})...)
+					stub := env.Stub(0, slices.Concat(batchtest.Log{rctest.RecordOf(1, 7)}, test.next, batchtest.Log{batchtest.Data(5, 5)})...)
 					want := []int64{1, 5}
 					env.Update(func() {
 						stub.MaxBatches = batches
@@ -468,7 +468,7 @@ func TestBatchThatCompactionRemovesWhileItWaitsIsNotReturned(t *testing.T) {
 			stub.Handler = func(f rctest.PartitionFetch) (p *kmsg.FetchResponseTopicPartition) {
 				if f.Nth == 0 {
 					p = rctest.EmptyPartition(3, 3)
-					p.RecordBatches = recordOf(0, 7).Bytes()
+					p.RecordBatches = rctest.RecordOf(0, 7).Bytes()
 				}
 				return p
 			}
@@ -485,7 +485,7 @@ func TestTransactionThatTheListHasDecidedIsNeverHeld(t *testing.T) {
 		t.Run(fmt.Sprint("a new leader epoch: ", newLeader), func(t *testing.T) {
 			rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 				setLeader := env.StubLeaders([2]int32{0, 0})
-				stub := env.Stub(0, recordOf(0, 7))
+				stub := env.Stub(0, rctest.RecordOf(0, 7))
 				c := env.Consumer(rctest.StartAt(0))
 				require.Equal(t, []int64{0}, rctest.ReadOffsets(t, c, 1))
 
@@ -494,7 +494,7 @@ func TestTransactionThatTheListHasDecidedIsNeverHeld(t *testing.T) {
 					epoch++
 					setLeader([2]int32{0, epoch})
 				}
-				env.ReplaceLog(stub, epoch, stub.Log, batchtest.Log{recordOf(1, 7), recordOf(2, 7).Epoch(1), batchtest.Commit(3, 7).Epoch(2)})
+				env.ReplaceLog(stub, epoch, stub.Log, batchtest.Log{rctest.RecordOf(1, 7), rctest.RecordOf(2, 7).Epoch(1), batchtest.Commit(3, 7).Epoch(2)})
 				require.Equal(t, []int64{1, 2}, rctest.ReadOffsets(t, c, 2))
 				require.Equal(t, 1, anomalies(c, rcconsumer.AnomalyKindUnmarked))
 			})
@@ -513,7 +513,7 @@ func TestLateMarkerIsAnAnomaly(t *testing.T) {
 	} {
 		t.Run(kind, func(t *testing.T) {
 			rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
-				stub := env.Stub(0, recordOf(0, 7), batchtest.Data(1, 1))
+				stub := env.Stub(0, rctest.RecordOf(0, 7), batchtest.Data(1, 1))
 				env.Update(func() { stub.Aborted = test.aborted })
 				c := env.Consumer(rctest.StartAt(0), rcconsumer.OnAnomalyDo(rcconsumer.AnomalyFail))
 				require.Equal(t, test.want, rctest.ReadOffsets(t, c, len(test.want)))
@@ -528,18 +528,15 @@ func TestLateMarkerIsAnAnomaly(t *testing.T) {
 	}
 }
 
-// withoutWriteTxnMarkers must precede the consumer.
-func withoutWriteTxnMarkers(env *rctest.Env) { stubAPIVersions(env, nil) }
-
 func TestBrokerThatHidesMarkersCostsNoWait(t *testing.T) {
 	for name, stride := range map[string]int64{"no offsets for markers": 1, "gaps for markers": 3} {
 		t.Run(name, func(t *testing.T) {
 			rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
-				withoutWriteTxnMarkers(env)
+				rctest.WithoutWriteTxnMarkers(env)
 				var log batchtest.Log
 				var want []int64
 				for i := range int64(300) {
-					log = append(log, recordOf(i*stride, i%3).Epoch(int16(i/50)).Size(20_000))
+					log = append(log, rctest.RecordOf(i*stride, i%3).Epoch(int16(i/50)).Size(20_000))
 					want = append(want, i*stride)
 				}
 				stub, link := env.Stub(0, log...), env.NewLink()
@@ -548,7 +545,7 @@ func TestBrokerThatHidesMarkersCostsNoWait(t *testing.T) {
 
 				var took [2]time.Duration
 				var warnings rctest.WarningLog
-				for i, opt := range []kgo.Opt{trustList, kgo.WithLogger(&warnings)} {
+				for i, opt := range []kgo.Opt{rctest.TrustList, kgo.WithLogger(&warnings)} {
 					began := env.Elapsed()
 					c := env.Consumer(rctest.StartAt(0), link.Option(), smallPartitions, opt)
 					requireOffsets(t, c, want)
@@ -565,9 +562,9 @@ func TestBrokerThatHidesMarkersCostsNoWait(t *testing.T) {
 
 func TestRequireMarkersHoldsOnAnyBroker(t *testing.T) {
 	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
-		withoutWriteTxnMarkers(env)
-		env.Stub(0, recordOf(0, 7))
-		c := env.Consumer(rctest.StartAt(0), requireMarkers)
+		rctest.WithoutWriteTxnMarkers(env)
+		env.Stub(0, rctest.RecordOf(0, 7))
+		c := env.Consumer(rctest.StartAt(0), rctest.RequireMarkers)
 		rctest.RequireEmptyPoll(t, c, time.Minute)
 		require.Contains(t, rctest.Causes(c.Health()), rcconsumer.CauseNoMarker)
 	})
@@ -575,8 +572,8 @@ func TestRequireMarkersHoldsOnAnyBroker(t *testing.T) {
 
 func TestBatchWithoutAProducerIDWaitsForNoMarker(t *testing.T) {
 	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
-		env.Stub(0, recordOf(0, -1))
-		for _, opt := range []kgo.Opt{kgo.WithHooks(), requireMarkers} {
+		env.Stub(0, rctest.RecordOf(0, -1))
+		for _, opt := range []kgo.Opt{kgo.WithHooks(), rctest.RequireMarkers} {
 			require.Equal(t, []int64{0}, rctest.ReadOffsets(t, env.Consumer(rctest.StartAt(0), opt), 1))
 		}
 		require.Less(t, env.Elapsed(), time.Second)
@@ -593,7 +590,7 @@ func TestNothingRepeatsAWaitWithoutEnd(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
-				env.Stub(0, batchtest.Commit(1, 8), batchtest.Commit(2, 8), recordOf(3, 7))
+				env.Stub(0, batchtest.Commit(1, 8), batchtest.Commit(2, 8), rctest.RecordOf(3, 7))
 				c := env.Consumer(rctest.StartAt(3))
 				for n := 0; rctest.Poll(c, 2*time.Second).NumRecords() == 0; n++ {
 					require.Less(t, env.Elapsed(), 7*time.Second)
@@ -607,7 +604,7 @@ func TestNothingRepeatsAWaitWithoutEnd(t *testing.T) {
 // Each read finds the marker after 3 s.
 func TestReplaysDoNotAddUpTheirWaits(t *testing.T) {
 	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
-		slowly(env, batchtest.Log{recordOf(3, 7), recordOf(4, 7), recordOf(5, 7), batchtest.Abort(6, 7), batchtest.Data(7, 7)})
+		slowly(env, batchtest.Log{rctest.RecordOf(3, 7), rctest.RecordOf(4, 7), rctest.RecordOf(5, 7), batchtest.Abort(6, 7), batchtest.Data(7, 7)})
 		c := env.Consumer(rctest.StartAt(3), oneBatchFirst)
 		for range 4 {
 			require.Equal(t, []int64{7}, rctest.ReadOffsets(t, c, 1))
@@ -619,10 +616,10 @@ func TestReplaysDoNotAddUpTheirWaits(t *testing.T) {
 // The lists decide each transaction, so the wait would remember them all.
 func TestEndedAssignmentsLeaveTheirRoomToLaterWaits(t *testing.T) {
 	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
-		stubAPIVersions(env, nil)
+		rctest.StubAPIVersions(env, nil)
 		var log batchtest.Log
 		for offset := range int64(250) {
-			log = append(log, recordOf(3+offset, offset))
+			log = append(log, rctest.RecordOf(3+offset, offset))
 		}
 		env.Stub(0, log...)
 		c := env.Consumer(rctest.StartAt(3), rcconsumer.BufferBytes(1<<20))

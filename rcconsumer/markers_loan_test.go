@@ -25,9 +25,9 @@ func TestLargeTransactionsAreNotCopiedOnTheHeap(t *testing.T) {
 		rctest.WithSerialEnv(t, 1, partitions, func(t *testing.T, env *rctest.Env) {
 			r := newReplicaRead(t, env, testnet.Shape{})
 			r.add(partitions, log, 0)
-			_, before := heapNow()
+			_, before := rctest.HeapNow()
 			r.finish(r.consumer(opts...))
-			_, after := heapNow()
+			_, after := rctest.HeapNow()
 			perByte = float64(after-before) / float64(r.logBytes)
 		})
 		return perByte
@@ -61,7 +61,7 @@ func TestHeapBoundBesideADistantMarker(t *testing.T) {
 				r := newReplicaRead(t, env, testnet.Shape{})
 				r.add(1, waiting, 0)
 				r.add(busy, plain, 0)
-				base, _ := heapNow()
+				base, _ := rctest.HeapNow()
 				c := r.consumer(rcconsumer.BufferBytes(limit), kgo.FetchMaxPartitionBytes(100_000), kgo.FetchMaxBytes(responseBytes))
 				var worst int64
 				for polls := int32(0); !r.done(); polls++ {
@@ -70,7 +70,7 @@ func TestHeapBoundBesideADistantMarker(t *testing.T) {
 					afterPoll(env, c, polls)
 					if polls%4 == 0 {
 						env.Sleep(time.Microsecond) // the fetcher finishes its response
-						live, _ := heapNow()
+						live, _ := rctest.HeapNow()
 						worst = max(worst, live-base)
 					}
 				}
@@ -84,20 +84,20 @@ func TestHeapBoundBesideADistantMarker(t *testing.T) {
 // The marker cannot be read. The waiting batch is a 16th of its response, whose other records have been returned.
 func TestLastingWaitLeavesNoResponseOnTheHeap(t *testing.T) {
 	const partitions, size = 16, 500_000
-	for name, mode := range map[string]kgo.Opt{"limited": kgo.WithHooks(), "required": requireMarkers} {
+	for name, mode := range map[string]kgo.Opt{"limited": kgo.WithHooks(), "required": rctest.RequireMarkers} {
 		t.Run(name, func(t *testing.T) {
 			rctest.WithSerialEnv(t, 1, partitions, func(t *testing.T, env *rctest.Env) {
-				meter := stubAll(env, partitions, func(p int32) batchtest.Log {
+				meter := rctest.StubAll(env, partitions, func(p int32) batchtest.Log {
 					if p == 0 {
-						return batchtest.Log{recordOf(0, 7).Size(size), recordOf(1, 7).Size(2 * size), batchtest.Commit(2, 7)}
+						return batchtest.Log{rctest.RecordOf(0, 7).Size(size), rctest.RecordOf(1, 7).Size(2 * size), batchtest.Commit(2, 7)}
 					}
 					return rctest.BatchesOf(1, 1, size, batchtest.None)
 				})
 				env.Update(func() { env.FetchDelay = 50 * time.Millisecond })
-				c := env.Consumer(meter.opts(mode)...)
+				c := env.Consumer(meter.Opts(mode)...)
 				new(rctest.OrderCheck).ReadTo(t, c, partitions-1)
-				meter.link.Disconnect()
-				require.Less(t, meter.live(), int64(4*size))
+				meter.Link.Disconnect()
+				require.Less(t, meter.Live(), int64(4*size))
 			})
 		})
 	}

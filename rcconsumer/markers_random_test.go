@@ -18,8 +18,6 @@ import (
 	"example.com/readcommitted/rcconsumer/internal/readahead"
 )
 
-func newRandom(seed uint64) *rand.Rand { return rand.New(rand.NewPCG(seed, 1)) }
-
 // The programs of TestRandomReplicas get exactly the committed records with RequireMarkers, although each list is
 // random, and the LSO stands anywhere until they have got all records below it. TestRandomFaultyLogs has the default.
 func TestRandomWrongLists(t *testing.T) {
@@ -41,8 +39,8 @@ func TestRandomWrongLists(t *testing.T) {
 					r.add(1, log, random.Int64N(1+log.End()/2))
 					env.Update(func() { env.Stubs[int32(p)].LSO = 0 })
 				}
-				env.Update(func() { env.EditFetch = forgeLists(newRandom(seed)) })
-				step := sc.program(r, random, append(sc.options(), requireMarkers))
+				env.Update(func() { env.EditFetch = forgeLists(rctest.NewRandom(seed)) })
+				step := sc.program(r, random, append(sc.options(), rctest.RequireMarkers))
 				for n := 0; !r.done(); n++ {
 					require.Less(t, env.Elapsed(), 30*time.Minute, "stalled at %v", r.stored)
 					r.raiseLSOs(random)

@@ -71,7 +71,7 @@ func TestDistantMarkerWaitsForNoOtherBacklog(t *testing.T) {
 				}
 				r.add(backlogs, backlog, 0)
 				live := r.addLive()
-				c := r.consumer(append([]kgo.Opt{requireMarkers}, test.opts...)...)
+				c := r.consumer(append([]kgo.Opt{rctest.RequireMarkers}, test.opts...)...)
 				for env.Elapsed() < test.first+3*time.Second {
 					records := r.poll(c, time.Second, test.pollLimit)
 					live.check()
@@ -105,7 +105,7 @@ func TestSlowProgramGetsEachBacklogBesideReleasedWaits(t *testing.T) {
 				r := newReplicaRead(t, env, testnet.Shape{RoundTrip: time.Millisecond})
 				r.add(test.waiting, plainLog(test.megabytes, true), 0)
 				r.add(backlogs, backlog, 0)
-				c := r.consumer(requireMarkers)
+				c := r.consumer(rctest.RequireMarkers)
 				servedAt := make(map[int32]time.Duration)
 				for !r.done() {
 					records := r.poll(c, time.Second, 0)
@@ -234,9 +234,9 @@ func TestRequestsForSeenBatchesAllowTheirMinimum(t *testing.T) {
 // After the look-ahead, the partition waits at the LSO, with a copy of the batches beyond it.
 func TestLongPollAtSeenBatchesKeepsAndAllowsItsMinimum(t *testing.T) {
 	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
-		stub := env.Stub(0, recordOf(0, 7), recordOf(1, 8), batchtest.Commit(3, 7))
+		stub := env.Stub(0, rctest.RecordOf(0, 7), rctest.RecordOf(1, 8), batchtest.Commit(3, 7))
 		env.Update(func() { stub.LSO = 1 })
-		c := env.Consumer(rctest.StartAt(0), requireMarkers, kgo.FetchMinBytes(1e6))
+		c := env.Consumer(rctest.StartAt(0), rctest.RequireMarkers, kgo.FetchMinBytes(1e6))
 		rctest.Read(t, c, 1)
 		rctest.RequireEmptyPoll(t, c, 2*time.Second)
 		req := env.FetchesSince(env.FetchCount() - 1)[0].Req
@@ -274,7 +274,7 @@ func TestLongTransactionsOverManySmallOnesAreDownloadedTwice(t *testing.T) {
 			rctest.WithEnv(t, 1, int32(test.partitions), func(t *testing.T, env *rctest.Env) {
 				r := newReplicaRead(t, env, testnet.Shape{RoundTrip: time.Millisecond})
 				r.add(test.partitions, log, 0)
-				for i, opt := range []kgo.Opt{kgo.WithHooks(), requireMarkers} {
+				for i, opt := range []kgo.Opt{kgo.WithHooks(), rctest.RequireMarkers} {
 					before := r.downloads()
 					for p := range r.stored {
 						r.stored[p] = 0

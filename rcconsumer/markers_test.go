@@ -18,30 +18,25 @@ import (
 	"example.com/readcommitted/internal/testkit/testnet"
 	"example.com/readcommitted/rcconsumer"
 	"example.com/readcommitted/rcconsumer/internal/rctest"
+	"example.com/readcommitted/rcconsumer/internal/testhook"
 )
 
 // The tests of this file cover the wait for markers, and RequireMarkers. markers_limit_test.go has the default's limits.
 
-var requireMarkers, trustList = rcconsumer.RequireMarkers(), rcconsumer.TrustAbortedList()
-
-func recordOf(offset, producer int64) batchtest.Batch {
-	return batchtest.Data(offset, offset).Txn(producer)
-}
-
 // beyondLSO has an LSO of 3, at an open transaction. Only offsets 1 and 2 are visible.
-var beyondLSO = batchtest.Log{recordOf(0, 7), recordOf(1, 8), batchtest.Data(2, 2), recordOf(3, 9), batchtest.Abort(4, 7), batchtest.Commit(5, 8)}
+var beyondLSO = batchtest.Log{rctest.RecordOf(0, 7), rctest.RecordOf(1, 8), batchtest.Data(2, 2), rctest.RecordOf(3, 9), batchtest.Abort(4, 7), batchtest.Commit(5, 8)}
 
 func isLookAhead(f rctest.PartitionFetch) bool { return f.Isolation == 0 }
 
 func TestRequireMarkersNeedsReadCommitted(t *testing.T) {
-	_, err := rcconsumer.New(requireMarkers, rcconsumer.ReadUncommitted())
+	_, err := rcconsumer.New(rctest.RequireMarkers, rcconsumer.ReadUncommitted())
 	require.ErrorContains(t, err, "RequireMarkers")
 }
 
 func TestWaitChangesNoRequestWithoutTransactions(t *testing.T) {
 	t.Parallel()
 	var requests [2][]kmsg.FetchRequest
-	for i, opt := range []kgo.Opt{trustList, kgo.WithHooks()} {
+	for i, opt := range []kgo.Opt{rctest.TrustList, kgo.WithHooks()} {
 		rctest.WithSerialEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 			env.Stub(0, rctest.BatchesOf(100, 10, 1000, batchtest.None)...)
 			link := env.NewLink()
@@ -103,13 +98,13 @@ func TestReplicaRecheckLetsASlowTransactionThrough(t *testing.T) {
 		const records = 100 // take 10 s
 		var log batchtest.Log
 		for offset := range int64(records) {
-			log = append(log, recordOf(offset, 7))
+			log = append(log, rctest.RecordOf(offset, 7))
 		}
 		stub := rctest.StubPreferredReplica(env, rctest.Follower, append(log, batchtest.Commit(records, 7)), nil)
 		env.Update(func() { stub.MaxBatches = 1 })
 		link := env.NewLink()
 		link.SetShape(testnet.Shape{RoundTrip: 100 * time.Millisecond})
-		c := env.Consumer(rctest.StartAt(0), requireMarkers, link.Option(), kgo.Rack(rctest.Rack), kgo.RecheckPreferredReplicaInterval(7*time.Second))
+		c := env.Consumer(rctest.StartAt(0), rctest.RequireMarkers, link.Option(), kgo.Rack(rctest.Rack), kgo.RecheckPreferredReplicaInterval(7*time.Second))
 		require.Len(t, rctest.ReadOffsets(t, c, records), records)
 		rctest.RequireEmptyPoll(t, c, time.Second)
 		require.Len(t, env.FetchesAt(stub, rctest.Leader), 2, "the recheck follows the marker")
@@ -117,8 +112,8 @@ func TestReplicaRecheckLetsASlowTransactionThrough(t *testing.T) {
 }
 
 func TestFetchByNameMixesNoMarkersOfARecreatedTopic(t *testing.T) {
-	committed := batchtest.Log{recordOf(0, 7), batchtest.Commit(1, 7), batchtest.Data(2, 2)}
-	aborted := batchtest.Log{recordOf(0, 7), batchtest.Abort(1, 7), batchtest.Data(2, 2)}
+	committed := batchtest.Log{rctest.RecordOf(0, 7), batchtest.Commit(1, 7), batchtest.Data(2, 2)}
+	aborted := batchtest.Log{rctest.RecordOf(0, 7), batchtest.Abort(1, 7), batchtest.Data(2, 2)}
 	byName := []kgo.Opt{rctest.StartAt(0), kgo.MaxVersions(kversion.V2_8_0())}
 	t.Run("an old marker and a new batch", func(t *testing.T) {
 		rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
@@ -129,7 +124,7 @@ func TestFetchByNameMixesNoMarkersOfARecreatedTopic(t *testing.T) {
 				stub.Log = aborted
 				stub.Aborted = batchtest.Aborted(7, 0)
 			})
-			rcconsumer.Evict(c, rctest.Topic, 0)
+			testhook.Evict(c, rctest.Topic, 0)
 			require.Equal(t, []int64{2}, rctest.ReadOffsets(t, c, 1))
 		})
 	})
@@ -162,7 +157,7 @@ func TestFetchByNameMixesNoMarkersOfARecreatedTopic(t *testing.T) {
 func TestRedirectWithRecordsSkipsNoWaitingBatch(t *testing.T) {
 	rctest.WithEnv(t, 2, 1, func(t *testing.T, env *rctest.Env) {
 		require.NoError(t, env.MoveTopicPartition(rctest.Topic, 0, rctest.Leader))
-		stub := env.Stub(0, recordOf(0, 7), batchtest.Commit(1, 7), batchtest.Data(2, 2))
+		stub := env.Stub(0, rctest.RecordOf(0, 7), batchtest.Commit(1, 7), batchtest.Data(2, 2))
 		env.Update(func() {
 			stub.MaxBatches = 1
 			stub.Handler = func(f rctest.PartitionFetch) (p *kmsg.FetchResponseTopicPartition) {
@@ -194,7 +189,7 @@ func TestFailingLookAheadResetsNothingAndHoldsUpNoOther(t *testing.T) {
 					}
 				})
 				var resets rctest.ResetHook
-				c := env.Consumer(rctest.FirstPartitions(2), requireMarkers, kgo.ConsumeResetOffset(kgo.NewOffset().AtEnd()), rcconsumer.WithHooks(&resets))
+				c := env.Consumer(rctest.FirstPartitions(2), rctest.RequireMarkers, kgo.ConsumeResetOffset(kgo.NewOffset().AtEnd()), rcconsumer.WithHooks(&resets))
 				for offset := range int64(10) {
 					rctest.RequireEmptyPoll(t, c, 1234*time.Millisecond)
 					env.AppendLog(other, batchtest.Data(offset, offset))
@@ -213,10 +208,10 @@ func TestFailingLookAheadResetsNothingAndHoldsUpNoOther(t *testing.T) {
 
 func TestLookAheadThatFailsAsAWholeBacksOff(t *testing.T) {
 	rctest.WithEnv(t, 1, 2, func(t *testing.T, env *rctest.Env) {
-		stub := env.Stub(0, recordOf(0, 7), recordOf(1, 8).Size(1<<20), batchtest.Commit(2, 7))
+		stub := env.Stub(0, rctest.RecordOf(0, 7), rctest.RecordOf(1, 8).Size(1<<20), batchtest.Commit(2, 7))
 		env.Update(func() { stub.LSO = 1 })
 		env.Stub(1, rctest.BatchesOf(100, 1, 60_000, batchtest.None)...)
-		c := env.Consumer(rctest.FirstPartitions(2), requireMarkers, smallPartitions, kgo.FetchMaxBytes(256<<10), kgo.BrokerMaxReadBytes(512<<10))
+		c := env.Consumer(rctest.FirstPartitions(2), rctest.RequireMarkers, smallPartitions, kgo.FetchMaxBytes(256<<10), kgo.BrokerMaxReadBytes(512<<10))
 		rctest.ReadIgnoringErrors(t, c, 100)
 		require.Less(t, env.Elapsed(), 3*time.Second)
 		require.NotEmpty(t, c.Health().Reasons)
@@ -224,7 +219,7 @@ func TestLookAheadThatFailsAsAWholeBacksOff(t *testing.T) {
 }
 
 func TestLSOAboveAnOpenTransactionWaitsForItsEnd(t *testing.T) {
-	open := batchtest.Log{batchtest.Data(0, 0), recordOf(1, 7), batchtest.Data(2, 2)}
+	open := batchtest.Log{batchtest.Data(0, 0), rctest.RecordOf(1, 7), batchtest.Data(2, 2)}
 	for name, test := range map[string]struct {
 		then batchtest.Log
 		want []int64
@@ -236,7 +231,7 @@ func TestLSOAboveAnOpenTransactionWaitsForItsEnd(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 				stub := env.Stub(0, open...)
-				c := env.JoinedConsumer(requireMarkers)
+				c := env.JoinedConsumer(rctest.RequireMarkers)
 				require.Equal(t, []int64{0}, rctest.ReadOffsets(t, c, 1))
 				rctest.RequireEmptyPoll(t, c, time.Minute)
 				require.Less(t, env.FetchCount(), 3*60)
@@ -268,12 +263,12 @@ func TestLostMarkerStopsThePartition(t *testing.T) {
 		for _, batches := range []int{0, 1} {
 			t.Run(fmt.Sprint(name, ", limit ", batches), func(t *testing.T) {
 				rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
-					stub := env.Stub(0, slices.Concat(batchtest.Log{batchtest.Data(0, 0), recordOf(1, 7)}, test.next, batchtest.Log{batchtest.Data(5, 5)})...)
+					stub := env.Stub(0, slices.Concat(batchtest.Log{batchtest.Data(0, 0), rctest.RecordOf(1, 7)}, test.next, batchtest.Log{batchtest.Data(5, 5)})...)
 					env.Update(func() {
 						stub.Aborted = test.aborted
 						stub.MaxBatches = batches
 					})
-					c := env.Consumer(rctest.StartAt(1), requireMarkers)
+					c := env.Consumer(rctest.StartAt(1), rctest.RequireMarkers)
 					var stop *rcconsumer.AnomalyError
 					require.ErrorAs(t, rctest.PollError(t, c).Err, &stop)
 					require.Regexp(t, `offset 1: held .*producer 7 .*first run "rcc check audit t --replicas".*keeps markers.*rcc count t/0.*RCCONSUMER_OUTCOMES`, stop.Error())
@@ -291,8 +286,8 @@ func TestLostMarkerStopsThePartition(t *testing.T) {
 
 func TestCorruptBatchBeforeAMarkerInvitesNoSkip(t *testing.T) {
 	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
-		stub := env.Stub(0, recordOf(0, 7), batchtest.Data(1, 1).Flip(-1), batchtest.Commit(2, 7))
-		c := env.Consumer(rctest.StartAt(0), requireMarkers)
+		stub := env.Stub(0, rctest.RecordOf(0, 7), batchtest.Data(1, 1).Flip(-1), batchtest.Commit(2, 7))
+		c := env.Consumer(rctest.StartAt(0), rctest.RequireMarkers)
 		for range 2 {
 			var failure *rcconsumer.BatchError
 			require.ErrorAs(t, rctest.PollError(t, c).Err, &failure)
@@ -346,7 +341,7 @@ func TestTransactionsBeyondTheBufferAreDownloadedTwice(t *testing.T) {
 				r.add(test.partitions, test.log, 0)
 				live := r.addLive()
 				sc := replicaCase{Program: test.program, Partitions: test.partitions}
-				step := sc.program(r, newRandom(1), test.opts)
+				step := sc.program(r, rctest.NewRandom(1), test.opts)
 				for n := 0; !r.done(); n++ {
 					require.Less(t, env.Elapsed(), 10*time.Minute, "stalled at %v", r.stored)
 					step(n)

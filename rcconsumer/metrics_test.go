@@ -14,19 +14,19 @@ import (
 )
 
 func TestMetricsCountAnomaliesByKind(t *testing.T) {
-	for _, test := range anomalyCases() {
-		t.Run(test.name, func(t *testing.T) {
+	for _, test := range rctest.AnomalyCases() {
+		t.Run(test.Name, func(t *testing.T) {
 			rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
-				stub := env.Stub(0, test.log...)
-				stub.Aborted = test.aborted
-				stub.MaxBatches = test.maxBatches
-				c := env.Consumer(test.option())
+				stub := env.Stub(0, test.Log...)
+				stub.Aborted = test.Aborted
+				stub.MaxBatches = test.MaxBatches
+				c := env.Consumer(test.Option())
 				want := c.Metrics().Anomalies
-				require.Contains(t, want, test.anomaly.Kind)
-				want[test.anomaly.Kind] = 1
+				require.Contains(t, want, test.Anomaly.Kind)
+				want[test.Anomaly.Kind] = 1
 				c.AddConsumePartitions(rctest.Partition0At(rctest.Exactly(0)))
-				rctest.Read(t, c, len(test.want))
-				rctest.WaitForPosition(t, c, test.next)
+				rctest.Read(t, c, len(test.Want))
+				rctest.WaitForPosition(t, c, test.Next)
 				c.PurgeTopicsFromConsuming(rctest.Topic)
 				require.Equal(t, want, c.Metrics().Anomalies)
 			})

@@ -16,6 +16,7 @@ import (
 	"example.com/readcommitted/internal/testkit/batchtest"
 	"example.com/readcommitted/rcconsumer"
 	"example.com/readcommitted/rcconsumer/internal/rctest"
+	"example.com/readcommitted/rcconsumer/internal/testhook"
 )
 
 // Source: Kafka's OffsetsForLeaderEpochUtils, handleResponse.
@@ -322,7 +323,7 @@ func TestRewoundFetchOffsetIsValidatedWithItsEpoch(t *testing.T) {
 	}
 	run("eviction", slices.Concat(rctest.EpochLog(3, 0, 19), rctest.EpochLog(7, 20, 29)), func(_ *testing.T, c *rcconsumer.Consumer) {
 		c.PauseFetchTopics(rctest.Topic)
-		rcconsumer.Evict(c, rctest.Topic, 0)
+		testhook.Evict(c, rctest.Topic, 0)
 		c.ResumeFetchTopics(rctest.Topic)
 	})
 	bad := batchtest.Log{rctest.UndecodableBatch().LeaderEpoch(3)}
@@ -348,7 +349,7 @@ func TestEvictionAfterTruncationRestoresEpoch(t *testing.T) {
 		})
 		env.ReplaceLog(stub, 6, rctest.EpochLog(4, 0, 59), rctest.EpochLog(5, 60, 69), rctest.EpochLog(6, 70, 89))
 		c.PauseFetchTopics(rctest.Topic)
-		rcconsumer.Evict(c, rctest.Topic, 0)
+		testhook.Evict(c, rctest.Topic, 0)
 		setLeaders([2]int32{0, 6})
 		rctest.Eventually(t, "the request", func() bool { return len(env.EpochQueries()) == 2 })
 		require.Equal(t, int32(4), env.EpochQueries()[1].Epoch)

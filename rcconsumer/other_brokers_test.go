@@ -47,7 +47,7 @@ func TestRequestsThatDoNotWaitLeaveTimeToRead(t *testing.T) {
 			stub.LSO = 3
 			env.EditFetch = needsReadTime(200)
 		})
-		c := env.Consumer(rctest.StartAt(0), rcconsumer.ReturnOnProgress(), requireMarkers)
+		c := env.Consumer(rctest.StartAt(0), rcconsumer.ReturnOnProgress(), rctest.RequireMarkers)
 		require.Equal(t, []int64{1, 2}, rctest.ReadOffsets(t, c, 2))
 		require.Less(t, env.Elapsed(), 100*time.Millisecond)
 	})
@@ -102,13 +102,13 @@ func TestIdlePartitionWithoutOffsetsIsHealthyAndCaughtUp(t *testing.T) {
 			c.ResumeFetchTopics(rctest.Topic)
 		},
 	}
-	options := map[string]kgo.Opt{"default": kgo.WithHooks(), "markers": requireMarkers, "progress": rcconsumer.ReturnOnProgress(), "uncommitted": rcconsumer.ReadUncommitted()}
+	options := map[string]kgo.Opt{"default": kgo.WithHooks(), "markers": rctest.RequireMarkers, "progress": rcconsumer.ReturnOnProgress(), "uncommitted": rcconsumer.ReadUncommitted()}
 	for event, happen := range events {
 		for option, opt := range options {
 			for start, records := range map[int64]int{0: 1, 2: 0} {
 				t.Run(fmt.Sprint(event, ", ", option, ", from ", start), func(t *testing.T) {
 					rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
-						stub := omitsOffsetsAtEnd(env, env.Stub(0, recordOf(0, 1), batchtest.Commit(1, 1)))
+						stub := omitsOffsetsAtEnd(env, env.Stub(0, rctest.RecordOf(0, 1), batchtest.Commit(1, 1)))
 						c := env.Consumer(rctest.StartAt(start), opt, rcconsumer.StableOffsetInterval(time.Hour))
 						rctest.Read(t, c, records)
 						env.Sleep(time.Second)
@@ -132,7 +132,7 @@ func TestIdlePartitionWithoutOffsetsIsHealthyAndCaughtUp(t *testing.T) {
 // The seek keeps the fetch offset, because a backlog is known. That backlog is only a marker.
 func TestSeekBackDuringReadCatchesUpWithoutOffsets(t *testing.T) {
 	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
-		stub := omitsOffsetsAtEnd(env, env.Stub(0, recordOf(0, 1), batchtest.Commit(1, 1), batchtest.Commit(2, 2)))
+		stub := omitsOffsetsAtEnd(env, env.Stub(0, rctest.RecordOf(0, 1), batchtest.Commit(1, 1), batchtest.Commit(2, 2)))
 		env.Update(func() {
 			stub.MaxBatches = 2
 			env.FetchDelay = 100 * time.Millisecond
@@ -232,7 +232,7 @@ func TestResponseWithoutOffsetsRefreshesNoOutdatedEnd(t *testing.T) {
 
 // Redpanda begins each transaction with a fence, which takes an offset and is never served. This log
 // has those of producers 1 and 2 at offsets 1 and 2, so its LSO is 2.
-var fenced = batchtest.Log{batchtest.Data(0, 0), recordOf(3, 1), recordOf(4, 2), batchtest.Commit(5, 1)}
+var fenced = batchtest.Log{batchtest.Data(0, 0), rctest.RecordOf(3, 1), rctest.RecordOf(4, 2), batchtest.Commit(5, 1)}
 
 func TestPartitionsBeforeFencesAreCaughtUpAndBlocked(t *testing.T) {
 	const partitions = 40
@@ -338,7 +338,7 @@ func TestRandomLogsWithFences(t *testing.T) {
 			random, c := rand.New(rand.NewPCG(seed, 4)), coverage.NewCase()
 			sc := drawReplicaCase(random)
 			log, lsos := drawFenced(random, sc.logs[0].BytesFrom(0)/4)
-			opts := append(sc.options(), []kgo.Opt{requireMarkers, kgo.WithHooks()}[random.IntN(2)])
+			opts := append(sc.options(), []kgo.Opt{rctest.RequireMarkers, kgo.WithHooks()}[random.IntN(2)])
 			t.Logf("%+v", sc)
 			rctest.WithSerialEnv(t, sc.Brokers, int32(sc.Partitions), func(t *testing.T, env *rctest.Env) {
 				r := newReplicaRead(t, env, sc.Shape)

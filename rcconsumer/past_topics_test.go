@@ -9,8 +9,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"example.com/readcommitted/internal/testkit/kafkatest"
-	"example.com/readcommitted/rcconsumer"
 	"example.com/readcommitted/rcconsumer/internal/rctest"
+	"example.com/readcommitted/rcconsumer/internal/testhook"
 )
 
 func TestStateOfDeletedTopicsIsBounded(t *testing.T) {
@@ -47,7 +47,7 @@ func TestStateOfDeletedTopicsIsBounded(t *testing.T) {
 				require.EqualValues(t, 1, topics[rctest.Topic].DeliveredRecords, "a consumed topic keeps its counters")
 				require.EqualValues(t, 1, topics["t-2-0"].DeliveredRecords, "so do the latest deleted ones")
 				require.Len(t, topics, perRound+2)
-				require.LessOrEqual(t, rcconsumer.TopicsWithHistory(c), perRound+1)
+				require.LessOrEqual(t, testhook.TopicsWithHistory(c), perRound+1)
 			})
 		})
 	}

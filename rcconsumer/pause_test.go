@@ -169,9 +169,9 @@ func TestPauseAroundEachHandlerCallCostsNoRequests(t *testing.T) {
 				for p := range backlogs {
 					env.Stub(p, rctest.BatchesOf(30, 10, 100, batchtest.None)...)
 				}
-				b, c := newBacklog(env, nearby)
+				b, c := rctest.NewBacklog(env, nearby)
 				b.Poll(t, c, 1)
-				fetches, dials := env.FetchCount(), b.link.Traffic().Dials
+				fetches, dials := env.FetchCount(), b.Link.Traffic().Dials
 				for range 250 {
 					c.PauseFetchPartitions(first)
 					env.Sleep(20 * time.Millisecond)
@@ -179,7 +179,7 @@ func TestPauseAroundEachHandlerCallCostsNoRequests(t *testing.T) {
 					b.Poll(t, c, 1)
 				}
 				require.LessOrEqual(t, env.FetchCount()-fetches, 12)
-				require.Equal(t, dials, b.link.Traffic().Dials)
+				require.Equal(t, dials, b.Link.Traffic().Dials)
 			})
 		})
 	}
@@ -193,7 +193,7 @@ func TestResumeIsFastAfterAPauseOfAnyLength(t *testing.T) {
 				rctest.WithEnv(t, 1, 2, func(t *testing.T, env *rctest.Env) {
 					stub := env.Stub(0, batchtest.Data(0, 0))
 					env.Stub(1)
-					_, c := newBacklog(env, nearby, longPolls)
+					_, c := rctest.NewBacklog(env, nearby, longPolls)
 					rctest.Read(t, c, 1)
 					env.Sleep(2 * time.Second)
 					c.PauseFetchPartitions(map[string][]int32{rctest.Topic: {0}})
@@ -232,7 +232,7 @@ func TestResumeIsFastIfTheLeaderMovedDuringABriefPause(t *testing.T) {
 		for p := range int32(2) {
 			require.NoError(t, env.MoveTopicPartition(rctest.Topic, p, p))
 		}
-		_, c := newBacklog(env, nearby, longPolls, kgo.MetadataMinAge(10*time.Millisecond))
+		_, c := rctest.NewBacklog(env, nearby, longPolls, kgo.MetadataMinAge(10*time.Millisecond))
 		rctest.RequireEmptyPoll(t, c, 2*time.Second)
 		c.PauseFetchTopics(rctest.Topic)
 		require.NoError(t, env.MoveTopicPartition(rctest.Topic, 1, 0))
@@ -249,7 +249,7 @@ func TestPauseAroundEachHandlerCallStarvesNoBacklogBesideALiveStream(t *testing.
 	rctest.WithEnv(t, 1, 2, func(t *testing.T, env *rctest.Env) {
 		env.Stub(0, rctest.BatchesOf(10, 1, rctest.MiB/2, batchtest.None)...)
 		stream := newLiveStream(env, 1, 2)
-		b, c := newBacklog(env, nearby)
+		b, c := rctest.NewBacklog(env, nearby)
 		for polls := 0; b.Next[0] < 10; polls++ {
 			require.Less(t, polls, 20)
 			b.Poll(t, c, 0)
@@ -279,7 +279,7 @@ func TestPollsDuringAPauseCostNoPartitionItsTurn(t *testing.T) {
 				for p := range int32(partitions) {
 					env.Stub(p, rctest.BatchesOf(20, 10, 1000, batchtest.None)...)
 				}
-				_, c := newBacklog(env, nearby)
+				_, c := rctest.NewBacklog(env, nearby)
 				env.Sleep(time.Second)
 				turns := make([]int, partitions)
 				for range partitions * rounds {
@@ -312,7 +312,7 @@ func handlePaused(t *testing.T, c *rcconsumer.Consumer, n int) (fetched, deliver
 }
 
 // withFullPausedBuffer has a backlog on 12 paused partitions, and an idle partition 12 that ends at offset 1.
-func withFullPausedBuffer(t *testing.T, opt kgo.Opt, test func(*testing.T, *rctest.Env, *backlog, *rcconsumer.Consumer, *rctest.StubPartition)) {
+func withFullPausedBuffer(t *testing.T, opt kgo.Opt, test func(*testing.T, *rctest.Env, *rctest.Backlog, *rcconsumer.Consumer, *rctest.StubPartition)) {
 	const paused = 12
 	rctest.WithEnv(t, 2, paused+1, func(t *testing.T, env *rctest.Env) {
 		var ids []int32
@@ -321,7 +321,7 @@ func withFullPausedBuffer(t *testing.T, opt kgo.Opt, test func(*testing.T, *rcte
 			ids = append(ids, p)
 		}
 		idle := env.Stub(paused, batchtest.Commit(0, 1))
-		b, c := newBacklog(env, nearby, opt)
+		b, c := rctest.NewBacklog(env, nearby, opt)
 		b.Next = map[int32]int64{paused: 1}
 		env.Sleep(time.Second)
 		c.PauseFetchPartitions(map[string][]int32{rctest.Topic: ids})
@@ -338,7 +338,7 @@ func TestPausedRecordsAreEvictedOnlyOnceAnIdlePartitionHasARecord(t *testing.T) 
 	t.Parallel()
 	for name, opt := range map[string]kgo.Opt{"bytes": rcconsumer.BufferBytes(rctest.MiB), "slots": kgo.MaxConcurrentFetches(1)} {
 		t.Run(name, func(t *testing.T) {
-			withFullPausedBuffer(t, opt, func(t *testing.T, env *rctest.Env, _ *backlog, c *rcconsumer.Consumer, idle *rctest.StubPartition) {
+			withFullPausedBuffer(t, opt, func(t *testing.T, env *rctest.Env, _ *rctest.Backlog, c *rcconsumer.Consumer, idle *rctest.StubPartition) {
 				buffered := c.BufferedFetchRecords()
 				require.Positive(t, buffered)
 				rctest.RequireEmptyPoll(t, c, time.Minute+100*time.Millisecond)
@@ -363,7 +363,7 @@ func TestIdlePartitionBesidePausedRecordsIsFetchedUnlessListOffsetsConfirmsItsEn
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			withFullPausedBuffer(t, rcconsumer.BufferBytes(rctest.MiB), func(t *testing.T, env *rctest.Env, _ *backlog, c *rcconsumer.Consumer, idle *rctest.StubPartition) {
+			withFullPausedBuffer(t, rcconsumer.BufferBytes(rctest.MiB), func(t *testing.T, env *rctest.Env, _ *rctest.Backlog, c *rcconsumer.Consumer, idle *rctest.StubPartition) {
 				env.Locked(func() { fault(env) })
 				env.AppendLog(idle, batchtest.Data(1, 1))
 				require.Equal(t, 1, rctest.Poll(c, 2*time.Second).NumRecords())
@@ -373,7 +373,7 @@ func TestIdlePartitionBesidePausedRecordsIsFetchedUnlessListOffsetsConfirmsItsEn
 }
 
 func TestLimitAfterAnEvictionEndsWithTheBacklogs(t *testing.T) {
-	withFullPausedBuffer(t, rcconsumer.BufferBytes(rctest.MiB), func(t *testing.T, env *rctest.Env, b *backlog, c *rcconsumer.Consumer, idle *rctest.StubPartition) {
+	withFullPausedBuffer(t, rcconsumer.BufferBytes(rctest.MiB), func(t *testing.T, env *rctest.Env, b *rctest.Backlog, c *rcconsumer.Consumer, idle *rctest.StubPartition) {
 		var live int64
 		for buffered := c.BufferedFetchRecords(); c.BufferedFetchRecords() >= buffered; { // a Fetch in flight needs no eviction
 			live++
@@ -403,7 +403,7 @@ func TestPausedRecordsAreNotEvictedForPausedPartitions(t *testing.T) {
 				for p := range int32(partitions) {
 					env.Stub(p, log...)
 				}
-				_, c := newBacklog(env, nearby, rcconsumer.BufferBytes(bufferBytes), opt)
+				_, c := rctest.NewBacklog(env, nearby, rcconsumer.BufferBytes(bufferBytes), opt)
 				fetched, delivered := handlePaused(t, c, 8000)
 				require.LessOrEqual(t, fetched, delivered*13/10+bufferBytes)
 			})

@@ -244,20 +244,12 @@ func TestPollLimitsDecodedBytes(t *testing.T) {
 	})
 }
 
-// slowCodec delays decompression, so that responses arrive while a poll decodes.
-type slowCodec struct{}
-
-func (slowCodec) Decompress(b []byte, c kgo.CompressionCodecType) ([]byte, error) {
-	time.Sleep(2 * time.Second) // fake clock
-	return kgo.DefaultDecompressor().Decompress(b, c)
-}
-
 func TestPollDoesNotMixPartitionRecordsAndError(t *testing.T) {
 	rctest.WithEnv(t, 1, 2, func(t *testing.T, env *rctest.Env) {
 		stub := env.Stub(0, batchtest.Data(0, 2).Codec(batchtest.Gzip), batchtest.Data(3, 5).Flip(30))
 		stub.MaxBatches = 1
 		env.Stub(1, batchtest.Data(0, 2).Codec(batchtest.Gzip))
-		c := env.Consumer(rctest.FirstPartitions(2), kgo.WithDecompressor(slowCodec{}))
+		c := env.Consumer(rctest.FirstPartitions(2), kgo.WithDecompressor(rctest.SlowCodec{}))
 		for failures := 0; failures == 0; {
 			for _, fetch := range rctest.Poll(c, rctest.Timeout) {
 				seen := make(map[int32]int)

@@ -65,7 +65,7 @@ func TestBacklogsGetEqualSharesWhateverTheirBatches(t *testing.T) {
 					for p, shape := range shapes {
 						env.Stub(int32(p), shape.log(records)...)
 					}
-					_, c := newBacklog(env, testnet.Shape{})
+					_, c := rctest.NewBacklog(env, testnet.Shape{})
 					shares := readShares(t, c, records, poll)
 					for p := range int32(len(shapes)) {
 						require.GreaterOrEqual(t, shares[p], int64(records/len(shapes)/2), "of %v", shares)
@@ -81,7 +81,7 @@ func TestLargeRecordsGetHalfOfSmallPolls(t *testing.T) {
 	rctest.WithEnv(t, 1, 2, func(t *testing.T, env *rctest.Env) {
 		env.Stub(0, batchShape{1, 100, batchtest.None}.log(200)...)
 		env.Stub(1, batchShape{1, 10_000, batchtest.None}.log(100)...)
-		_, c := newBacklog(env, testnet.Shape{})
+		_, c := rctest.NewBacklog(env, testnet.Shape{})
 		require.InDelta(t, 50, readShares(t, c, 100, 1)[1], 2)
 	})
 }
@@ -93,7 +93,7 @@ func TestErrorPrecedesTheBacklogsOfOthers(t *testing.T) {
 			env.Stub(p, batchShape{500, 200, batchtest.None}.log(2000)...)
 		}
 		stub := env.Stub(denied)
-		b, c := newBacklog(env, testnet.Shape{})
+		b, c := rctest.NewBacklog(env, testnet.Shape{})
 		b.Poll(t, c, 10)
 		env.Sleep(time.Second)
 		b.Poll(t, c, 10)
@@ -109,7 +109,7 @@ func TestPartitionThatWasIdleHasNoTurnsSavedUp(t *testing.T) {
 		shape := batchShape{10, 500, batchtest.None}
 		env.Stub(0, shape.log(1900)...)
 		late := env.Stub(1)
-		b, c := newBacklog(env, testnet.Shape{})
+		b, c := rctest.NewBacklog(env, testnet.Shape{})
 		for b.Total < 1000 {
 			b.Poll(t, c, 10)
 		}
@@ -133,7 +133,7 @@ func TestLivePartitionsThatExceedTheHandlerStarveNoBacklog(t *testing.T) {
 						env.Stub(p, batchShape{1, 200, batchtest.None}.log(records/2)...)
 					}
 					stream := newLiveStream(env, backlogs, partitions)
-					b, c := newBacklog(env, nearby)
+					b, c := rctest.NewBacklog(env, nearby)
 					for b.Total < records {
 						b.Poll(t, c, poll)
 						stream.send(poll) // and the backlogs need their shares too

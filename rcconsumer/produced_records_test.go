@@ -96,7 +96,7 @@ func TestRecordThatWentToAnotherTopicCommitsNothingThere(t *testing.T) {
 func TestRecordWhoseProduceFailedCommitsNothing(t *testing.T) {
 	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 		env.Produce(rctest.Topic, 0, "old")
-		c := env.JoinedConsumer(startAtEnd, rctest.ManualCommit, kgo.ProducerBatchMaxBytes(1000))
+		c := env.JoinedConsumer(rctest.StartAtEnd, rctest.ManualCommit, kgo.ProducerBatchMaxBytes(1000))
 		env.Produce(rctest.Topic, 0, "new")
 		r := rctest.Read(t, c, 1)[0]
 		r.Value = make([]byte, 2000)

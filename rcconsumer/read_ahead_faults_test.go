@@ -19,28 +19,28 @@ import (
 )
 
 func TestLinkSlowsDownDuringReadAhead(t *testing.T) {
-	skipLargeBacklog(t)
+	rctest.SkipLargeBacklog(t)
 	t.Parallel()
 	for name, test := range map[string]struct {
 		roundTrip  time.Duration
 		partitions int32
 		bandwidth  int
 	}{
-		"to 1 MB/s":             {20 * time.Millisecond, 1, megabyte},
-		"to 250 kB/s":           {20 * time.Millisecond, 1, megabyte / 4},
-		"far away":              {100 * time.Millisecond, 1, megabyte},
-		"with several backlogs": {20 * time.Millisecond, 4, megabyte / 4},
+		"to 1 MB/s":             {20 * time.Millisecond, 1, rctest.Megabyte},
+		"to 250 kB/s":           {20 * time.Millisecond, 1, rctest.Megabyte / 4},
+		"far away":              {100 * time.Millisecond, 1, rctest.Megabyte},
+		"with several backlogs": {20 * time.Millisecond, 4, rctest.Megabyte / 4},
 	} {
 		t.Run(name, func(t *testing.T) {
 			rctest.WithEnv(t, 1, test.partitions, func(t *testing.T, env *rctest.Env) {
 				stubBacklog(env, test.partitions, int64(600/test.partitions))
-				shape := tcp(test.roundTrip)
-				b, c := newBacklog(env, shape, kgo.RequestTimeoutOverhead(time.Minute))
-				b.readUntilAhead()
+				shape := rctest.TCP(test.roundTrip)
+				b, c := rctest.NewBacklog(env, shape, kgo.RequestTimeoutOverhead(time.Minute))
+				b.ReadUntilAhead()
 				shape.Bandwidth = test.bandwidth
-				b.link.SetShape(shape)
+				b.Link.SetShape(shape)
 				stop := watchHealth(c)
-				_, longest := b.readTo(b.Total + 200)
+				_, longest := b.ReadTo(b.Total + 200)
 				kgoLongest := time.Duration(test.partitions) * rctest.MiB * time.Second / time.Duration(test.bandwidth)
 				require.Less(t, longest, kgoLongest+3*time.Second)
 				require.Subset(t, []rcconsumer.Cause{rcconsumer.CauseLate}, stop())
@@ -76,16 +76,16 @@ func watchHealth(c *rcconsumer.Consumer) (stop func() []rcconsumer.Cause) {
 func TestSlowResponseIsNotAnUnreachableBroker(t *testing.T) {
 	rctest.WithEnv(t, 1, 8, func(t *testing.T, env *rctest.Env) {
 		stubBacklog(env, 8, 10)
-		b, c := newBacklog(env, testnet.Shape{Bandwidth: megabyte / 4}, rcconsumer.ReadAheadConnections(0))
+		b, c := rctest.NewBacklog(env, testnet.Shape{Bandwidth: rctest.Megabyte / 4}, rcconsumer.ReadAheadConnections(0))
 		rctest.Eventually(t, "the start", func() bool { return env.FetchCount() > 0 })
 		stop := watchHealth(c)
-		b.readTo(20)
+		b.ReadTo(20)
 		require.Equal(t, []rcconsumer.Cause{rcconsumer.CauseLate}, stop())
 	})
 }
 
 func TestRefusedConnectionsCostOnlySpeed(t *testing.T) {
-	skipLargeBacklog(t)
+	rctest.SkipLargeBacklog(t)
 	t.Parallel()
 	for name, refuse := range map[string]func(context.Context) error{
 		"refused": func(context.Context) error { return net.ErrClosed },
@@ -96,7 +96,7 @@ func TestRefusedConnectionsCostOnlySpeed(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
-				const records, allowed = 300, ordinaryConnections + 1
+				const records, allowed = 300, rctest.OrdinaryConnections + 1
 				stubBacklog(env, 1, records)
 				var (
 					dials atomic.Int32
@@ -104,7 +104,7 @@ func TestRefusedConnectionsCostOnlySpeed(t *testing.T) {
 					errs  rctest.ErrorHook
 				)
 				link := env.NewLink()
-				link.SetShape(tcp(100 * time.Millisecond))
+				link.SetShape(rctest.TCP(100 * time.Millisecond))
 				dial := func(ctx context.Context, network, address string) (net.Conn, error) {
 					if dials.Add(1) > allowed {
 						return nil, refuse(ctx)
@@ -112,10 +112,10 @@ func TestRefusedConnectionsCostOnlySpeed(t *testing.T) {
 					return link.Dial(ctx, network, address)
 				}
 				c := env.Consumer(rctest.SeparateProcess(), rctest.StartAt(0), kgo.Dialer(dial), kgo.WithLogger(&log), rcconsumer.WithHooks(&errs))
-				b := &backlog{DirectClient: c, t: t}
-				b.readTo(1)
+				b := &rctest.Backlog{DirectClient: c, T: t}
+				b.ReadTo(1)
 				stop := watchHealth(c)
-				_, longest := b.readTo(records)
+				_, longest := b.ReadTo(records)
 				require.Less(t, longest, 1500*time.Millisecond, "an ordinary response takes 0.8 s, and giving way cancels a range")
 				require.Empty(t, stop())
 				require.Empty(t, log.Lines())
@@ -158,8 +158,8 @@ func TestUnusableRangeIsFetchedAgainInTheOrdinaryWay(t *testing.T) {
 					}
 				})
 				var errs rctest.ErrorHook
-				b, c := newBacklog(env, tcp(20*time.Millisecond), rcconsumer.WithHooks(&errs))
-				_, longest := b.readTo(records)
+				b, c := rctest.NewBacklog(env, rctest.TCP(20*time.Millisecond), rcconsumer.WithHooks(&errs))
+				_, longest := b.ReadTo(records)
 				require.Less(t, longest, time.Second)
 				require.Zero(t, errs.Count())
 				require.Empty(t, c.Health().Reasons)

@@ -70,40 +70,40 @@ func (d *drain) start(t *testing.T, c rctest.DirectClient) {
 }
 
 func TestReadAheadKeepsItsConnectionsBetweenBursts(t *testing.T) {
-	skipLargeBacklog(t)
+	rctest.SkipLargeBacklog(t)
 	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 		const bursts, records, interval = 10, 252, 4 * time.Second // 24 MiB each
 		stubBacklog(env, 1, bursts*records)
 		env.UpdateOffsets(func() { env.Stubs[0].LSO = 0 })
-		b, c := newBacklog(env, tcp(20*time.Millisecond), saslLogin)
+		b, c := rctest.NewBacklog(env, rctest.TCP(20*time.Millisecond), saslLogin)
 		var took time.Duration
 		for i := range bursts {
 			env.UpdateOffsets(func() { env.Stubs[0].LSO += records })
-			took, _ = b.readTo((i + 1) * records)
+			took, _ = b.ReadTo((i + 1) * records)
 			rctest.RequireEmptyPoll(t, c, interval-took)
 		}
-		require.LessOrEqual(t, b.link.Traffic().Dials, 22, "the connections of the first burst are not kept")
+		require.LessOrEqual(t, b.Link.Traffic().Dials, 22, "the connections of the first burst are not kept")
 		require.Less(t, took, time.Second, "one connection needs 3.6 s")
 
 		rctest.RequireEmptyPoll(t, c, rctest.AheadIdleTime)
-		require.LessOrEqual(t, b.extraConnections(), 0)
+		require.LessOrEqual(t, b.ExtraConnections(), 0)
 	}, saslCluster...)
 }
 
 // At max.connections, they would keep out a client that the consumer cannot see.
 func TestReadAheadClosesItsConnectionsAfterASingleBacklog(t *testing.T) {
-	skipLargeBacklog(t)
+	rctest.SkipLargeBacklog(t)
 	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 		const records = 400
 		stubBacklog(env, 1, 2*records)
 		env.UpdateOffsets(func() { env.Stubs[0].LSO = 0 })
-		b, c := newBacklog(env, tcp(20*time.Millisecond))
+		b, c := rctest.NewBacklog(env, rctest.TCP(20*time.Millisecond))
 		for range 2 { // the second is too late to be part of a series
 			env.UpdateOffsets(func() { env.Stubs[0].LSO += records })
-			b.readTo(b.Total + records)
-			require.Positive(t, b.extraConnections())
+			b.ReadTo(b.Total + records)
+			require.Positive(t, b.ExtraConnections())
 			rctest.RequireEmptyPoll(t, c, 2*time.Second)
-			require.LessOrEqual(t, b.extraConnections(), 0)
+			require.LessOrEqual(t, b.ExtraConnections(), 0)
 			rctest.RequireEmptyPoll(t, c, rctest.AheadIdleTime)
 		}
 	})
@@ -121,9 +121,9 @@ func TestFallbackToAnotherSASLMechanismIsNoFailure(t *testing.T) {
 		rctest.NewBulkBroker(env, 10_000)
 		var log aheadLog
 		unoffered := scram.Auth{User: saslAuth.User, Pass: saslAuth.Pass}.AsSha256Mechanism()
-		b, c := newBacklog(env, tcp(20*time.Millisecond), kgo.SASL(unoffered, saslAuth.AsMechanism()), kgo.WithLogger(&log))
-		b.readTo(5000)
-		require.GreaterOrEqual(t, b.extraConnections(), 2)
+		b, c := rctest.NewBacklog(env, rctest.TCP(20*time.Millisecond), kgo.SASL(unoffered, saslAuth.AsMechanism()), kgo.WithLogger(&log))
+		b.ReadTo(5000)
+		require.GreaterOrEqual(t, b.ExtraConnections(), 2)
 		require.Empty(t, log.Lines())
 		require.Empty(t, c.Health().Reasons)
 	}, saslCluster...)
@@ -132,28 +132,28 @@ func TestFallbackToAnotherSASLMechanismIsNoFailure(t *testing.T) {
 func TestConsumerThatStopsPollingStopsLoggingIn(t *testing.T) {
 	rctest.WithEnv(t, 1, 2, func(t *testing.T, env *rctest.Env) {
 		rctest.NewBulkBroker(env, 10_000)
-		b, _ := newBacklog(env, tcp(20*time.Millisecond), saslLogin)
-		b.readTo(2000)
-		dials := b.link.Traffic().Dials
-		require.Greater(t, dials, ordinaryConnections)
+		b, _ := rctest.NewBacklog(env, rctest.TCP(20*time.Millisecond), saslLogin)
+		b.ReadTo(2000)
+		dials := b.Link.Traffic().Dials
+		require.Greater(t, dials, rctest.OrdinaryConnections)
 		env.Sleep(10 * time.Second)
-		require.LessOrEqual(t, b.link.Traffic().Dials, dials+2)
+		require.LessOrEqual(t, b.Link.Traffic().Dials, dials+2)
 	}, saslCluster...)
 }
 
 func TestQuickLoginsFollowEachOtherSooner(t *testing.T) {
-	skipLargeBacklog(t)
+	rctest.SkipLargeBacklog(t)
 	rctest.WithEnv(t, 1, 2, func(t *testing.T, env *rctest.Env) {
 		rctest.NewBulkBroker(env, 1024)
-		b, c := newBacklog(env, tcp(4*time.Millisecond))
+		b, c := rctest.NewBacklog(env, rctest.TCP(4*time.Millisecond))
 		new(drain).start(t, c)
 		env.Sleep(450 * time.Millisecond)
-		require.Equal(t, 4, b.extraConnections())
+		require.Equal(t, 4, b.ExtraConnections())
 	})
 }
 
 func TestConsumersOfAProcessShareARateOfLogins(t *testing.T) {
-	skipLargeBacklog(t)
+	rctest.SkipLargeBacklog(t)
 	t.Parallel()
 	for name, test := range map[string]struct {
 		cluster  []kfake.Opt
@@ -168,7 +168,7 @@ func TestConsumersOfAProcessShareARateOfLogins(t *testing.T) {
 				const consumers = 3
 				rctest.NewBulkBroker(env, 1024)
 				link := env.NewLink()
-				link.SetShape(tcp(100 * time.Millisecond))
+				link.SetShape(rctest.TCP(100 * time.Millisecond))
 				var log rctest.DialLog
 				process := rctest.SeparateProcess()
 				var all []*rcconsumer.Consumer
@@ -182,8 +182,8 @@ func TestConsumersOfAProcessShareARateOfLogins(t *testing.T) {
 				}
 				env.Sleep(10 * time.Second)
 				dials := log.All()
-				require.Greater(t, len(dials), consumers*ordinaryConnections+6)
-				for i := consumers * ordinaryConnections; i < len(dials); i++ {
+				require.Greater(t, len(dials), consumers*rctest.OrdinaryConnections+6)
+				for i := consumers * rctest.OrdinaryConnections; i < len(dials); i++ {
 					require.GreaterOrEqual(t, dials[i].Sub(dials[i-1]), test.interval)
 				}
 			}, test.cluster...)
@@ -214,13 +214,13 @@ func limitLogins(env *rctest.Env, n int) *atomic.Int64 {
 }
 
 func TestReadAheadStaysWithinALimitOnLogins(t *testing.T) {
-	skipLargeBacklog(t)
+	rctest.SkipLargeBacklog(t)
 	rctest.WithEnv(t, 1, 2, func(t *testing.T, env *rctest.Env) {
 		const consumers = 5
 		rctest.NewBulkBroker(env, 1024)
 		refused := limitLogins(env, 4)
 		link := env.NewLink()
-		link.SetShape(tcp(100 * time.Millisecond))
+		link.SetShape(rctest.TCP(100 * time.Millisecond))
 		process := rctest.SeparateProcess()
 		var all [consumers]drain
 		for i := range all {
@@ -250,7 +250,7 @@ func TestReadAheadStaysWithinALimitOnLogins(t *testing.T) {
 
 func TestLimitOnLoginsCostsAboutAsManyErrorsAsWithKgo(t *testing.T) {
 	kgotest.SkipUnlessTested(t)
-	skipLargeBacklog(t)
+	rctest.SkipLargeBacklog(t)
 	t.Parallel()
 	const members, records = 5, 200
 	for name, subscribe := range map[string]func(partition int32) []kgo.Opt{
@@ -267,7 +267,7 @@ func TestLimitOnLoginsCostsAboutAsManyErrorsAsWithKgo(t *testing.T) {
 					stubBacklog(env, members, records)
 					refused := limitLogins(env, 4)
 					link := env.NewLink()
-					link.SetShape(tcp(20 * time.Millisecond))
+					link.SetShape(rctest.TCP(20 * time.Millisecond))
 					var d drain
 					for i := range int32(members) {
 						d.start(t, connect(env, append(subscribe(i), link.Option(), saslLogin, kgo.MetadataMinAge(5*time.Second))...))
@@ -301,7 +301,7 @@ type limitedListener struct {
 
 func newLimitedListener(env *rctest.Env, limit int32, refuses bool) *limitedListener {
 	l := &limitedListener{link: env.NewLink(), refuses: refuses, turn: make(chan struct{}, 1)}
-	l.link.SetShape(tcp(100 * time.Millisecond))
+	l.link.SetShape(rctest.TCP(100 * time.Millisecond))
 	l.limit.Store(limit)
 	return l
 }
@@ -327,7 +327,7 @@ func (l *limitedListener) dial(ctx context.Context, network, address string) (ne
 }
 
 func TestReadAheadGivesWayToOtherConnections(t *testing.T) {
-	skipLargeBacklog(t)
+	rctest.SkipLargeBacklog(t)
 	t.Parallel()
 	type setup struct {
 		env      *rctest.Env
@@ -392,18 +392,18 @@ func TestReadAheadGivesWayToOtherConnections(t *testing.T) {
 }
 
 func TestDeadBrokerDoesNotStopTheReadAheadFromAnother(t *testing.T) {
-	skipLargeBacklog(t)
+	rctest.SkipLargeBacklog(t)
 	rctest.WithEnv(t, 2, 2, func(t *testing.T, env *rctest.Env) {
 		stubBacklog(env, 1, 1000)
 		env.Stub(1)
 		link := env.NewLink()
-		link.SetShape(tcp(100 * time.Millisecond))
+		link.SetShape(rctest.TCP(100 * time.Millisecond))
 		c := env.Consumer(rctest.SeparateProcess(), kgo.ConsumeTopics(rctest.Topic), link.Option())
-		b := &backlog{DirectClient: c, t: t, link: link}
-		b.readTo(100)
+		b := &rctest.Backlog{DirectClient: c, T: t, Link: link}
+		b.ReadTo(100)
 		link.Disconnect(env.ListenAddrs()[1])
-		b.readTo(600)
-		took, _ := b.readTo(b.Total + 300)
+		b.ReadTo(600)
+		took, _ := b.ReadTo(b.Total + 300)
 		require.Greater(t, 30/took.Seconds(), 2*1.4, "MB/s; one connection carries 1.4")
 	})
 }
@@ -416,14 +416,14 @@ func TestExtraConnectionsGetTheContext(t *testing.T) {
 			auth, _ := ctx.Value(key{}).(plain.Auth)
 			return auth, nil
 		})
-		b, _ := newBacklog(env, tcp(100*time.Millisecond), kgo.SASL(login), kgo.WithContext(context.WithValue(t.Context(), key{}, saslAuth)))
-		took, _ := b.readTo(200)
+		b, _ := rctest.NewBacklog(env, rctest.TCP(100*time.Millisecond), kgo.SASL(login), kgo.WithContext(context.WithValue(t.Context(), key{}, saslAuth)))
+		took, _ := b.ReadTo(200)
 		require.Less(t, took, 10*time.Second, "one connection needs 15 s")
 	}, saslCluster...)
 }
 
 func TestFailingExtraLoginsAreRareAndLoggedOnce(t *testing.T) {
-	skipLargeBacklog(t)
+	rctest.SkipLargeBacklog(t)
 	rctest.WithEnv(t, 1, 2, func(t *testing.T, env *rctest.Env) {
 		rctest.NewBulkBroker(env, 1024)
 		var (
@@ -439,7 +439,7 @@ func TestFailingExtraLoginsAreRareAndLoggedOnce(t *testing.T) {
 			}
 			return saslAuth, nil
 		})
-		_, c := newBacklog(env, tcp(200*time.Millisecond), kgo.SASL(login), kgo.WithLogger(&log))
+		_, c := rctest.NewBacklog(env, rctest.TCP(200*time.Millisecond), kgo.SASL(login), kgo.WithLogger(&log))
 		openOrdinaryConnections(t, c)
 		expired.Store(true)
 		d.start(t, c)
@@ -452,7 +452,7 @@ func TestFailingExtraLoginsAreRareAndLoggedOnce(t *testing.T) {
 }
 
 func TestReadAheadAdaptsToSlowerLogins(t *testing.T) {
-	skipLargeBacklog(t)
+	rctest.SkipLargeBacklog(t)
 	rctest.WithEnv(t, 1, 2, func(t *testing.T, env *rctest.Env) {
 		rctest.NewBulkBroker(env, 1024)
 		var delay atomic.Int64
@@ -463,11 +463,11 @@ func TestReadAheadAdaptsToSlowerLogins(t *testing.T) {
 			}
 			return saslAuth, ctx.Err()
 		})
-		b, c := newBacklog(env, tcp(100*time.Millisecond), kgo.SASL(login))
+		b, c := rctest.NewBacklog(env, rctest.TCP(100*time.Millisecond), kgo.SASL(login))
 		openOrdinaryConnections(t, c)
 		delay.Store(int64(time.Second))
-		b.readTo(250_000)
-		took, _ := b.readTo(b.Total + 20_000)
+		b.ReadTo(250_000)
+		took, _ := b.ReadTo(b.Total + 20_000)
 		require.Less(t, took, 4*time.Second, "one connection needs 17 s")
 	}, saslCluster...)
 }

@@ -64,14 +64,14 @@ func (q *fetchQuota) apply(resp *kmsg.FetchResponse, now time.Time) {
 }
 
 func TestReadAheadStaysBelowAQuotaAfterTheFirstThrottle(t *testing.T) {
-	skipLargeBacklog(t)
+	rctest.SkipLargeBacklog(t)
 	t.Parallel()
-	const recordBytes, ordinaryRate = 1024, 1.4 * megabyte
+	const recordBytes, ordinaryRate = 1024, 1.4 * rctest.Megabyte
 	for name, test := range map[string]struct {
 		quota, minRate float64
 	}{
-		"little above one connection": {2.2 * megabyte, 0.9 * ordinaryRate},
-		"room for several":            {6 * megabyte, 2 * ordinaryRate},
+		"little above one connection": {2.2 * rctest.Megabyte, 0.9 * ordinaryRate},
+		"room for several":            {6 * rctest.Megabyte, 2 * ordinaryRate},
 	} {
 		t.Run(name, func(t *testing.T) {
 			rctest.WithEnv(t, 1, 2, func(t *testing.T, env *rctest.Env) {
@@ -83,17 +83,17 @@ func TestReadAheadStaysBelowAQuotaAfterTheFirstThrottle(t *testing.T) {
 				}
 				var log aheadLog
 				process := rctest.SeparateProcess()
-				b, c := newBacklog(env, tcp(100*time.Millisecond), process, kgo.WithLogger(&log))
+				b, c := rctest.NewBacklog(env, rctest.TCP(100*time.Millisecond), process, kgo.WithLogger(&log))
 				readFor := func(d time.Duration) (rate float64, longest time.Duration) {
 					began, before := time.Now(), b.Total
 					for time.Since(began) < d {
-						_, waited := b.readTo(b.Total + 1)
+						_, waited := b.ReadTo(b.Total + 1)
 						longest = max(longest, waited)
 					}
 					return float64((b.Total-before)*recordBytes) / time.Since(began).Seconds(), longest
 				}
 				for throttles() == 0 {
-					b.readTo(b.Total + 1)
+					b.ReadTo(b.Total + 1)
 				}
 				_, longest := readFor(12 * time.Second)
 				require.Less(t, longest, 2500*time.Millisecond, "while the burst is in the quota's window")
@@ -107,7 +107,7 @@ func TestReadAheadStaysBelowAQuotaAfterTheFirstThrottle(t *testing.T) {
 				require.Contains(t, log.Lines()[0], "quota")
 
 				c.Close()
-				b, _ = newBacklog(env, tcp(100*time.Millisecond), process)
+				b, _ = rctest.NewBacklog(env, rctest.TCP(100*time.Millisecond), process)
 				readFor(15 * time.Second)
 				require.Equal(t, first, throttles(), "the process remembers")
 			})
@@ -116,18 +116,18 @@ func TestReadAheadStaysBelowAQuotaAfterTheFirstThrottle(t *testing.T) {
 }
 
 func TestConsumersUnderAQuotaAreNoSlowerThanWithoutReadAhead(t *testing.T) {
-	skipLargeBacklog(t)
+	rctest.SkipLargeBacklog(t)
 	t.Parallel()
-	const recordBytes, ordinaryRate = 1024, 1.2 * megabyte
+	const recordBytes, ordinaryRate = 1024, 1.2 * rctest.Megabyte
 	for name, delay := range map[string]time.Duration{"together": 0, "the others start later": 40 * time.Second} {
 		t.Run(name, func(t *testing.T) {
 			rctest.WithEnv(t, 1, 2, func(t *testing.T, env *rctest.Env) {
 				rctest.NewBulkBroker(env, recordBytes)
-				limitFetchRate(env, 6*megabyte)
+				limitFetchRate(env, 6*rctest.Megabyte)
 				process := rctest.SeparateProcess()
 				all := make([]drain, 4)
 				for i := range all {
-					b, _ := newBacklog(env, tcp(100*time.Millisecond), process)
+					b, _ := rctest.NewBacklog(env, rctest.TCP(100*time.Millisecond), process)
 					all[i].start(t, b.DirectClient)
 					if i == 0 {
 						env.Sleep(delay)
@@ -149,11 +149,11 @@ func TestConsumersUnderAQuotaAreNoSlowerThanWithoutReadAhead(t *testing.T) {
 }
 
 func TestSingleThrottleCostsLittle(t *testing.T) {
-	skipLargeBacklog(t)
+	rctest.SkipLargeBacklog(t)
 	rctest.WithEnv(t, 1, 2, func(t *testing.T, env *rctest.Env) {
 		rctest.NewBulkBroker(env, 1024)
-		b, _ := newBacklog(env, tcp(100*time.Millisecond))
-		b.readTo(10_000)
+		b, _ := rctest.NewBacklog(env, rctest.TCP(100*time.Millisecond))
+		b.ReadTo(10_000)
 		env.Update(func() {
 			fill := env.EditFetch
 			env.EditFetch = func(_ *kmsg.FetchRequest, resp *kmsg.FetchResponse) {
@@ -162,10 +162,10 @@ func TestSingleThrottleCostsLittle(t *testing.T) {
 				env.EditFetch = fill
 			}
 		})
-		took, _ := b.readTo(b.Total + 20_000)
+		took, _ := b.ReadTo(b.Total + 20_000)
 		require.Less(t, took, 17*time.Second, "as with one connection")
-		b.readTo(b.Total + 50_000)
-		took, _ = b.readTo(b.Total + 20_000)
+		b.ReadTo(b.Total + 50_000)
+		took, _ = b.ReadTo(b.Total + 20_000)
 		require.Less(t, took, 4*time.Second)
 	})
 }

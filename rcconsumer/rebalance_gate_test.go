@@ -117,7 +117,7 @@ func TestRevokeDiscardsBufferedRecords(t *testing.T) {
 func TestRevokeWaitsForActivePoll(t *testing.T) {
 	rctest.WithEnv(t, 1, 2, func(t *testing.T, env *rctest.Env) {
 		var revoked time.Time
-		c := env.Consumer(rctest.InGroup(kgo.Balancers(kgo.RangeBalancer()), kgo.DisableAutoCommit(), kgo.WithDecompressor(slowCodec{}),
+		c := env.Consumer(rctest.InGroup(kgo.Balancers(kgo.RangeBalancer()), kgo.DisableAutoCommit(), kgo.WithDecompressor(rctest.SlowCodec{}),
 			rcconsumer.OnPartitionsRevoked(func(ctx context.Context, c *rcconsumer.Consumer, _ map[string][]int32) {
 				revoked = time.Now()
 				_ = c.CommitUncommittedOffsets(ctx)

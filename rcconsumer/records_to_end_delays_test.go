@@ -60,7 +60,7 @@ func TestPartitionThatGivesWayIsNotCaughtUpOnOldEnds(t *testing.T) {
 	rctest.WithEnv(t, 2, 2, func(t *testing.T, env *rctest.Env) {
 		env.Stub(0, rctest.BatchesOf(1500, 1, 20_000, batchtest.None)...)
 		other := env.Stub(1)
-		c := env.Consumer(kgo.ConsumeTopics(rctest.Topic), quiet())
+		c := env.Consumer(kgo.ConsumeTopics(rctest.Topic), rctest.Quiet())
 		_, err := readToEnd(t, c, func(r *kgo.Record) {
 			env.Sleep(35 * time.Millisecond)
 			if r.Partition == 0 && (r.Offset == 20 || r.Offset == 1030) {
@@ -83,7 +83,7 @@ func TestPartitionsPastTheirEndsGoOnWhileALoadOnlyWaits(t *testing.T) {
 			rctest.WithEnv(t, 2, 2, func(t *testing.T, env *rctest.Env) {
 				blocked, busy := env.Stub(0, rctest.SingleRecordBatches(0, 99)...), env.Stub(1, batchtest.Data(0, 0))
 				env.Update(func() { blocked.LSO = 50 })
-				c := env.Consumer(kgo.ConsumeTopics(rctest.Topic), kgo.FetchMaxPartitionBytes(1), quiet())
+				c := env.Consumer(kgo.ConsumeTopics(rctest.Topic), kgo.FetchMaxPartitionBytes(1), rctest.Quiet())
 				var last int64
 				_, err := readToEnd(t, c, func(r *kgo.Record) {
 					if r.Partition == 0 {
@@ -106,7 +106,7 @@ func TestAbandonedLoadsPileUpNoGoroutines(t *testing.T) {
 		env.Stub(0)
 		env.Stub(1)
 		env.Update(func() { env.HangListOffsets = map[int32]bool{1: true} })
-		c := env.Consumer(kgo.ConsumeTopics(rctest.Topic), quiet())
+		c := env.Consumer(kgo.ConsumeTopics(rctest.Topic), rctest.Quiet())
 		before := runtime.NumGoroutine()
 		for range 500 {
 			_ = loadFor(t, c, 20*time.Millisecond)

@@ -21,7 +21,7 @@ import (
 
 // batchByBatch keeps a consumer from fetching a log before its test has changed it.
 func batchByBatch() []kgo.Opt {
-	return []kgo.Opt{kgo.ConsumeTopics(rctest.Topic), kgo.FetchMaxPartitionBytes(1), kgo.MaxConcurrentFetches(1), quiet()}
+	return []kgo.Opt{kgo.ConsumeTopics(rctest.Topic), kgo.FetchMaxPartitionBytes(1), kgo.MaxConcurrentFetches(1), rctest.Quiet()}
 }
 
 // The end is 20. Once the loop has its first record, the log grows to 40, and the cleaner removes an unread record.
@@ -120,13 +120,13 @@ func TestRecordsToEndRemembersAGapUnderANewLeader(t *testing.T) {
 
 func TestRecordsToEndEndsAtABusyTailWithHiddenMarkers(t *testing.T) {
 	for name, mode := range map[string]kgo.Opt{
-		"default": quiet(), "trusting the list": trustList, "read_uncommitted": kgo.FetchIsolationLevel(kgo.ReadUncommitted()),
+		"default": rctest.Quiet(), "trusting the list": rctest.TrustList, "read_uncommitted": kgo.FetchIsolationLevel(kgo.ReadUncommitted()),
 		"RequireMarkers": rcconsumer.RequireMarkers(),
 	} {
 		t.Run(name, func(t *testing.T) {
 			rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 				env.EnableCompaction()
-				withoutWriteTxnMarkers(env)
+				rctest.WithoutWriteTxnMarkers(env)
 				stub := env.Stub(0)
 				commit := func(*kgo.Record) {
 					env.Update(func() { // such a broker serves a committed record as a plain one
@@ -137,7 +137,7 @@ func TestRecordsToEndEndsAtABusyTailWithHiddenMarkers(t *testing.T) {
 					env.Sleep(10 * time.Millisecond)
 				}
 				commit(nil)
-				records, err := readToEnd(t, env.Consumer(kgo.ConsumeTopics(rctest.Topic), quiet(), mode), commit)
+				records, err := readToEnd(t, env.Consumer(kgo.ConsumeTopics(rctest.Topic), rctest.Quiet(), mode), commit)
 				require.NoError(t, err)
 				require.Less(t, len(records), 5)
 			})
@@ -149,7 +149,7 @@ func TestRecordsToEndEndsAtABusyTailWithHiddenMarkers(t *testing.T) {
 func TestGapBelowTheKnownTailCountsWithHiddenMarkers(t *testing.T) {
 	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 		env.EnableCompaction()
-		withoutWriteTxnMarkers(env)
+		rctest.WithoutWriteTxnMarkers(env)
 		stub := env.Stub(0, rctest.SingleRecordBatches(0, 199)...)
 		records, err := readToEnd(t, env.Consumer(batchByBatch()...), func(r *kgo.Record) {
 			env.Sleep(100 * time.Millisecond)
@@ -259,7 +259,7 @@ func TestRandomLoadsBesideACleanerLackNoKey(t *testing.T) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 				env.EnableCompaction()
-				random, stub := newRandom(seed), env.Stub(0)
+				random, stub := rctest.NewRandom(seed), env.Stub(0)
 				log := cleanedLog{keys: make(map[int64]string), latest: make(map[string]int64)}
 				keyAt := make(map[int64]string)
 				write := func(key int) {

@@ -141,9 +141,9 @@ func (sc *replicaCase) run(t *testing.T, seed uint64, control bool) (cost replic
 		})
 		opts := append(sc.options(), rcconsumer.ReplicaFetchBytes(int32(sc.AppendBytes)))
 		if control {
-			opts = append(opts, trustList)
+			opts = append(opts, rctest.TrustList)
 		}
-		step := sc.program(r, newRandom(seed), opts)
+		step := sc.program(r, rctest.NewRandom(seed), opts)
 		for n := 0; !r.done(); n++ {
 			require.Less(t, env.Elapsed(), 30*time.Minute, "stalled at %v", r.stored)
 			step(n)

@@ -231,7 +231,7 @@ func TestRandomStartsMatchModel(t *testing.T) {
 						m := &startModel{Case: coverage.NewCase(), env: env, r: rand.New(rand.NewPCG(seed, testseed.Salt(name+protocol))), style: style}
 						m.topics = []*modelTopic{{name: rctest.Topic, partitions: partitions}}
 						m.opts = append(rctest.InGroup(rctest.BalancerOpts[protocol]...),
-							startAtEnd, style.opt, kgo.BlockRebalanceOnPoll(), kgo.MetadataMaxAge(modelMetadataAge), kgo.FetchMaxWait(5*time.Second))
+							rctest.StartAtEnd, style.opt, kgo.BlockRebalanceOnPoll(), kgo.MetadataMaxAge(modelMetadataAge), kgo.FetchMaxWait(5*time.Second))
 						m.pattern = m.r.IntN(2) == 0
 						if m.pattern {
 							m.opts = append(m.opts, kgo.ConsumeTopics("^t.*$"), kgo.ConsumeRegex())

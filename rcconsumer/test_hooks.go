@@ -31,6 +31,25 @@ func init() {
 	testhook.WithheldBytes = func(c testhook.Consumer) int64 {
 		return c.(*Consumer).cfg.bufferBytes - c.(*Consumer).budget.Limit()
 	}
+	testhook.Evict = func(c testhook.Consumer, topic string, id int32) { c.(*Consumer).partition(topic, id).Evict() }
+	testhook.TopicsWithHistory = func(c testhook.Consumer) int {
+		return max(c.(*Consumer).origins.Len(), len(c.(*Consumer).groupTopics.names()))
+	}
+	testhook.Parked = func(c testhook.Consumer) (n int) {
+		consumer := c.(*Consumer)
+		consumer.mu.Lock()
+		defer consumer.mu.Unlock()
+		for _, f := range consumer.fetchers {
+			f.mu.Lock()
+			n += f.parts.Len() - f.active.Len()
+			f.mu.Unlock()
+		}
+		return n
+	}
+	testhook.IgnorePositions = func(c testhook.Consumer) {
+		c.(*Consumer).pacing.positionWasRead.Store(false)
+		c.(*Consumer).pacing.expectsPositionRead()
+	}
 	testhook.Work = func(c testhook.Consumer) (sum partition.Work) {
 		for _, p := range c.(*Consumer).allPartitions() {
 			p.AddWorkTo(&sum)

@@ -547,7 +547,7 @@ func TestTruncationDiscardsBatchBeingDecoded(t *testing.T) {
 		env.ReplaceLog(stub, 7, rctest.EpochLog(7, 0, 9), batchtest.Log{batchtest.Data(10, 19).LeaderEpoch(7).Codec(batchtest.Gzip)})
 		setLeaders := env.StubLeaders([2]int32{0, 7})
 		env.StubEpochEnds(rctest.EpochEnds{7: rctest.EpochEnd(7, 10)})
-		c := env.Consumer(append(rctest.FastMetadata, rctest.StartAt(0), kgo.WithDecompressor(slowCodec{}))...)
+		c := env.Consumer(append(rctest.FastMetadata, rctest.StartAt(0), kgo.WithDecompressor(rctest.SlowCodec{}))...)
 		require.Equal(t, rctest.OffsetRange(0, 9), rctest.Offsets(c.PollRecords(t.Context(), 10)))
 		rctest.Eventually(t, "a full buffer", func() bool { return rctest.Position(c).HighWatermark == 20 })
 		release := env.BlockEpochResponses(0)

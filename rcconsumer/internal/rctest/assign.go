@@ -85,3 +85,6 @@ func (env *Env) RequireUnassigned(t *testing.T, c *rcconsumer.Consumer) {
 	require.Empty(t, c.Positions())
 	require.Zero(t, c.BufferedFetchBytes())
 }
+
+// StartAtEnd starts a partition without a commit at its end.
+var StartAtEnd = kgo.ConsumeStartOffset(kgo.NewOffset().AtEnd())

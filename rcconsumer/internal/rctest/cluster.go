@@ -139,3 +139,6 @@ func (col *Collector) Total() int {
 	}
 	return n
 }
+
+// OtherTopic is the name for a second topic, which the test must create.
+const OtherTopic = "other"

@@ -25,5 +25,5 @@
 //   - Use a kafkatest cluster, real or fake: [NewConsumer], [Collector], [NewETL].
 //
 // A helper that takes no partition uses partition 0 of [Topic], and "the test group"
-// is the group "g". A helper that only one test file needs belongs in that file.
+// is the group "g". A helper that only one package of tests needs belongs there.
 package rctest

@@ -161,3 +161,6 @@ func (*WarningLog) Level() kgo.LogLevel { return kgo.LogLevelWarn }
 
 // Log implements kgo.Logger.
 func (l *WarningLog) Log(_ kgo.LogLevel, msg string, _ ...any) { l.Logf("%s", msg) }
+
+// Quiet keeps a hold out of the default log.
+func Quiet() kgo.Opt { return kgo.WithLogger(new(WarningLog)) }

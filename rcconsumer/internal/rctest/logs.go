@@ -1,6 +1,8 @@
 package rctest
 
 import (
+	"math/rand/v2"
+
 	"example.com/readcommitted/internal/testkit/batchtest"
 )
 
@@ -51,3 +53,6 @@ func LogWithMiddleBatch(second batchtest.Batch) []batchtest.Entry {
 func UndecodableBatch() batchtest.Batch {
 	return batchtest.Data(10, 19).Codec(batchtest.Zstd).Payload([]byte("these are not zstd frames"))
 }
+
+// NewRandom returns the source of a seed's history.
+func NewRandom(seed uint64) *rand.Rand { return rand.New(rand.NewPCG(seed, 1)) }

@@ -221,3 +221,12 @@ func InBothModes(t *testing.T, test func(t *testing.T, mode kgo.Opt)) {
 	t.Run("default", func(t *testing.T) { test(t, kgo.WithHooks()) })
 	t.Run("ReuseRecords", func(t *testing.T) { test(t, rcconsumer.ReuseRecords()) })
 }
+
+// SlowCodec delays decompression, so that responses arrive while a poll decodes.
+type SlowCodec struct{}
+
+// Decompress implements kgo.Decompressor.
+func (SlowCodec) Decompress(b []byte, c kgo.CompressionCodecType) ([]byte, error) {
+	time.Sleep(2 * time.Second) // fake clock
+	return kgo.DefaultDecompressor().Decompress(b, c)
+}

@@ -19,6 +19,14 @@ var (
 	HoldsRanges func(c Consumer) bool
 	// WithheldBytes returns the part of BufferBytes that waits for markers take from responses.
 	WithheldBytes func(c Consumer) int64
+	// Evict drops a partition's buffered records, as memory pressure does.
+	Evict func(c Consumer, topic string, id int32)
+	// TopicsWithHistory returns the number of topics whose logs or IDs are remembered.
+	TopicsWithHistory func(c Consumer) int
+	// Parked returns the number of partitions that fetchers skip.
+	Parked func(c Consumer) int
+	// IgnorePositions has the effect of records that no getter has followed.
+	IgnorePositions func(c Consumer)
 	// Work returns the sum over the assigned partitions.
 	Work func(c Consumer) partition.Work
 	// InProcess returns an option that replaces the process-wide state of read-ahead, with memory of its own.

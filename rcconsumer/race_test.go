@@ -1,5 +1,0 @@
-//go:build race
-
-package rcconsumer_test
-
-const raceDetector = true
