@@ -1,6 +1,8 @@
 package rctest
 
 import (
+	"io"
+	"log"
 	"os"
 	"testing"
 
@@ -21,4 +23,10 @@ func Main(m *testing.M) {
 		kafkatest.RaiseParallelism()
 	}
 	goleak.VerifyTestMain(m, kafkatest.LeakOptions()...)
+}
+
+// QuietMain is like [Main], and discards the default log. Many tests cause loss events, whose lines would bury a failure.
+func QuietMain(m *testing.M) {
+	log.SetOutput(io.Discard)
+	Main(m)
 }

@@ -1,0 +1,9 @@
+package offsettest
+
+import (
+	"testing"
+
+	"example.com/readcommitted/rcconsumer/internal/rctest"
+)
+
+func TestMain(m *testing.M) { rctest.QuietMain(m) }
