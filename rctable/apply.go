@@ -28,7 +28,7 @@ func (t *Table[V]) apply(r *kgo.Record) {
 		t.warned = true
 		// The key may be personal data, so the offset stands for it.
 		kgovalue.Warn(r.Context, t.consumer, "a key is in two partitions, so its old value can return once it is deleted; "+
-			"write a tombstone to its old partition, and then its value again",
+			"write a tombstone to its old partition, and then its value again, with a later timestamp",
 			"topic", t.topic, "partition", r.Partition, "offset", r.Offset, "other_partition", other)
 	}
 }

@@ -35,6 +35,7 @@ type history struct {
 	writes     int
 	clock      int64 // the latest timestamp, so that no two writes tie
 	writer     *kafkatest.Producer
+	plain      *kafkatest.Producer // idempotent, so that it can retry after a restart
 	aborting   sync.WaitGroup
 
 	table *rctable.Table[string] // follows the whole history
@@ -44,7 +45,6 @@ const historyKeys = 40
 
 func newHistory(t *testing.T, c *kafkatest.Cluster, seed uint64) *history {
 	h := &history{t: t, c: c, random: rand.New(rand.NewPCG(seed, 1)), opts: c.Options(), topic: kafkatest.Name(t)}
-	h.writer = c.Producer(t, kafkatest.ProducerConfig{TransactionalID: kafkatest.Name(t)})
 	h.create()
 	return h
 }
@@ -52,6 +52,8 @@ func newHistory(t *testing.T, c *kafkatest.Cluster, seed uint64) *history {
 func (h *history) create() {
 	h.partitions = 1 + h.random.Int32N(3)
 	h.ledger = make(map[string]string)
+	h.writer = h.c.Producer(h.t, kafkatest.ProducerConfig{TransactionalID: kafkatest.Name(h.t)})
+	h.plain = h.c.Producer(h.t, kafkatest.ProducerConfig{Idempotent: true})
 	configs := make(map[string]*string)
 	for name, value := range kafkatest.BusyCleanerTopic().Config {
 		configs[name] = &value
@@ -95,7 +97,7 @@ func (h *history) enter(b kafkatest.Batch) {
 func (h *history) writePlain() {
 	for range 1 + h.random.IntN(20) {
 		partition, b := h.next()
-		h.c.Produce(h.t, h.topic, partition, b)
+		h.plain.Produce(h.t, h.topic, partition, b)
 		h.enter(b)
 	}
 }
@@ -131,7 +133,6 @@ func (h *history) recreate() {
 	require.NoError(h.t, err)
 	h.c.WaitDeleted(h.t, h.topic)
 	h.pause()
-	h.writer = h.c.Producer(h.t, kafkatest.ProducerConfig{TransactionalID: kafkatest.Name(h.t)})
 	h.create()
 }
 

@@ -75,12 +75,42 @@ func TestOutageIsNoErrorOfGet(t *testing.T) {
 	})
 }
 
+// unmarked has a transaction whose marker was never written.
+var unmarked = batchtest.Log{batchtest.Data(1, 1).Txn(7), batchtest.Data(2, 2).Txn(7).Epoch(1), batchtest.Commit(3, 7).Epoch(2)}
+
+// Sync waits for a transaction in partition 1. Partition 0 is held meanwhile, but beyond its end, so Sync succeeds.
+func TestTableIsStaleAtAHoldThatBeginsDuringSync(t *testing.T) {
+	kafkatest.Virtual(t, kafkatest.Config{Nodes: 2}, func(t *testing.T, c *kafkatest.Cluster) {
+		topic := c.Topic(t, kafkatest.TopicConfig{Partitions: 2})
+		for id := range int32(2) {
+			require.NoError(t, c.Fake().MoveTopicPartition(topic, id, id))
+		}
+		appendToLog := c.ForgeLog(t, topic, nil, batchtest.Data(0, 0))
+		prices := open(t, topic, c.Options()...)
+		writer := c.Producer(t, kafkatest.ProducerConfig{TransactionalID: kafkatest.Name(t)})
+		writer.Produce(t, topic, 1, set("milk", []byte("9")))
+		synced := make(chan error, 1)
+		go func() { synced <- prices.Sync(t.Context()) }()
+
+		time.Sleep(time.Second) // the ends are listed
+		appendToLog(unmarked...)
+		kafkatest.Wait(t, "the hold", func(context.Context) (string, bool) {
+			pos, _ := prices.Consumer().Position(topic, 0)
+			return "", pos.Hold != nil
+		})
+		time.Sleep(time.Second) // a poll has its error
+		writer.Commit(t)
+		require.NoError(t, <-synced)
+		awaitErr(t, prices, rctable.ErrStale)
+	})
+}
+
 func TestTableIsStaleAtAnUnreadableBatch(t *testing.T) {
 	for name, test := range map[string]struct {
 		log, repair batchtest.Log
 		opts        []kgo.Opt
 	}{
-		"held":    {log: batchtest.Log{batchtest.Data(1, 1).Txn(7), batchtest.Data(2, 2).Txn(7).Epoch(1), batchtest.Commit(3, 7).Epoch(2)}},
+		"held":    {log: unmarked},
 		"corrupt": {log: batchtest.Log{batchtest.Data(1, 1).Flip(65)}},
 		"held without a poll error": {
 			log: batchtest.Log{batchtest.Data(1, 1).Txn(7)}, repair: batchtest.Log{batchtest.Commit(2, 7)}, opts: []kgo.Opt{rcconsumer.RequireMarkers()},

@@ -11,9 +11,9 @@ import (
 	"example.com/readcommitted/internal/testkit/batchtest"
 )
 
-// ForgeLog makes a fake cluster serve a log in place of a topic's only partition. Each Fetch response has one
+// ForgeLog makes a fake cluster serve a log in place of a topic's partition 0. Each Fetch response has one
 // batch and the given aborted transactions, and the LSO is the end of the log, even inside a transaction.
-// A request for the topic must have no other.
+// A request for that partition must have no other.
 func (c *Cluster) ForgeLog(
 	t testing.TB, topic string, aborted []kmsg.FetchResponseTopicPartitionAbortedTransaction, log ...batchtest.Entry,
 ) (appendToLog func(...batchtest.Entry)) {
@@ -28,7 +28,7 @@ func (c *Cluster) ForgeLog(
 	fake.ControlKey(kmsg.ListOffsets.Int16(), func(r kmsg.Request) (kmsg.Response, error, bool) {
 		fake.KeepControl()
 		req, _ := r.(*kmsg.ListOffsetsRequest)
-		if len(req.Topics) != 1 || req.Topics[0].Topic != topic {
+		if len(req.Topics) != 1 || req.Topics[0].Topic != topic || req.Topics[0].Partitions[0].Partition != 0 {
 			return nil, nil, false
 		}
 		part := kmsg.NewListOffsetsResponseTopicPartition()
@@ -43,7 +43,7 @@ func (c *Cluster) ForgeLog(
 	fake.ControlKey(kmsg.Fetch.Int16(), func(r kmsg.Request) (kmsg.Response, error, bool) {
 		fake.KeepControl()
 		req, _ := r.(*kmsg.FetchRequest)
-		if len(req.Topics) != 1 || req.Topics[0].Topic != topic && req.Topics[0].TopicID != id {
+		if len(req.Topics) != 1 || req.Topics[0].Topic != topic && req.Topics[0].TopicID != id || req.Topics[0].Partitions[0].Partition != 0 {
 			return nil, nil, false
 		}
 		offset := req.Topics[0].Partitions[0].FetchOffset
