@@ -41,7 +41,8 @@ func (r *replay) checkExpiry(ctx context.Context, admin *kadm.Client) error {
 	for id, first := range recent {
 		if commit, ok := commits.Lookup(r.topic, id); (!ok || commit.At < 0) && r.logStarts[id].Offset < first.Offset {
 			return fmt.Errorf("partition %d has letters that are over a week old, and %s has no commit; if that has expired, their outputs would repeat. "+
-				"Pass the time at which the last complete replay began, or time.Unix(0, 0) if there was none", id, r.group)
+				"Pass the time of the oldest letter that no replay has handled, or time.Unix(0, 0) if there was no replay. "+
+				"Earlier letters are then skipped, and the outputs of later ones that a replay has handled repeat", id, r.group)
 		}
 	}
 	return nil
