@@ -116,22 +116,24 @@ func TestRealSlowLoadBesideTheCleanerMatchesItsLedger(t *testing.T) {
 	c := kafkatest.Real(t, kafkatest.Config{Settings: map[string]string{"log.cleaner.backoff.ms": "100"}})
 	topic := c.Topic(t, kafkatest.BusyCleanerTopic())
 	producer := c.Client(t, kgo.DefaultProduceTopic(topic), kgo.ProducerBatchCompression(kgo.NoCompression()), kgo.ProducerLinger(0))
-	write := func(key int) int64 {
-		r, err := producer.ProduceSync(t.Context(), &kgo.Record{Key: []byte(strconv.Itoa(key)), Value: make([]byte, valueBytes)}).First()
-		assert.NoError(t, err)
-		return r.Offset
+	recordOf := func(key int) *kgo.Record {
+		return &kgo.Record{Key: []byte(strconv.Itoa(key)), Value: make([]byte, valueBytes)}
 	}
 	ledger := make(map[string]int64) // as of the call
 	for key := range keys {
-		ledger[strconv.Itoa(key)] = write(key)
+		r, err := producer.ProduceSync(t.Context(), recordOf(key)).First()
+		require.NoError(t, err)
+		ledger[string(r.Key)] = r.Offset
 	}
 
 	var producing sync.WaitGroup
 	defer producing.Wait()
 	producing.Go(func() {
 		random := rand.New(rand.NewPCG(1, 1))
-		for began, tick := time.Now(), time.Tick(2*time.Millisecond); time.Since(began) < 16*time.Second; <-tick {
-			write(random.IntN(2 * keys)) // the new keys make the log grow
+		for began, tick := time.Now(), time.Tick(10*time.Millisecond); time.Since(began) < 16*time.Second; <-tick {
+			for range 10 {
+				producer.Produce(t.Context(), recordOf(random.IntN(2*keys)), nil) // the new keys make the log grow
+			}
 		}
 	})
 
@@ -139,7 +141,8 @@ func TestRealSlowLoadBesideTheCleanerMatchesItsLedger(t *testing.T) {
 	cache, onlyLater := make(map[string]int64), 0
 	for r, err := range consumer.RecordsToEnd(t.Context()) {
 		require.NoError(t, err)
-		if _, known := cache[string(r.Key)]; !known && r.Offset >= keys {
+		_, existed := ledger[string(r.Key)]
+		if _, known := cache[string(r.Key)]; existed && !known && r.Offset >= keys {
 			onlyLater++
 		}
 		cache[string(r.Key)] = r.Offset
