@@ -15,11 +15,3 @@ type GroupTransactSession = rcconsumer.GroupTransactSession
 func NewGroupTransactSession(opts ...kgo.Opt) (*GroupTransactSession, error) {
 	return rcconsumer.NewGroupTransactSession(opts...)
 }
-
-// TransactSession is another name for [GroupTransactSession].
-type TransactSession = GroupTransactSession
-
-// NewTransactSession is another name for [NewGroupTransactSession].
-func NewTransactSession(opts ...kgo.Opt) (*TransactSession, error) {
-	return NewGroupTransactSession(opts...)
-}

@@ -29,7 +29,7 @@ func TestAllKgoNamesAreDeclared(t *testing.T) {
 	kgotest.SkipUnlessTested(t)
 	kgo, err := load("github.com/twmb/franz-go/pkg/kgo")
 	require.NoError(t, err)
-	want := []string{"TransactSession", "NewTransactSession"} // the only additions
+	var want []string
 	for _, id := range kgo.pkg.Scope().Names() {
 		if ast.IsExported(id) {
 			want = append(want, id)
