@@ -48,13 +48,13 @@ type pacing struct {
 
 // The states of pacing.use, which decide how long a fetcher may defer a request. No transition goes back.
 const (
-	// positionsUndecided is the initial state. Holds are brief, because CaughtUp may follow the first records.
+	// positionsUndecided is the initial state. Deferrals are brief, because CaughtUp may follow the first records.
 	// A getter leads to positionsRead. Without one, the poll after those records leads to positionsIgnored.
 	positionsUndecided = iota
 	// positionsIgnored allows long deferrals, which save requests but let the end offsets fall behind. A getter
 	// marks them as outdated, and leads to positionsRead.
 	positionsIgnored
-	// positionsRead is final. Holds are brief, so the end offsets stay current.
+	// positionsRead is final. Deferrals are brief, so the end offsets stay current.
 	positionsRead
 )
 
@@ -81,7 +81,7 @@ func (pc *pacing) expectsPositionRead() bool {
 	return wasRead
 }
 
-// beginStableWait keeps fetchers from holding back until end is called.
+// beginStableWait keeps fetchers from deferring requests until end is called.
 func (pc *pacing) beginStableWait() (end func()) {
 	pc.stableWaits.Add(1)
 	pc.demand.Signal()
@@ -92,7 +92,7 @@ func (pc *pacing) beginStableWait() (end func()) {
 func (c *Consumer) recordPositionRead() {
 	c.pacing.positionWasRead.Store(true)
 	c.pacing.firstRead.Do(func() {
-		// Holds were long until now. CaughtUp would be true for an old end offset, and a loop would stop before
+		// Deferrals were long until now. CaughtUp would be true for an old end offset, and a loop would stop before
 		// the end.
 		if c.pacing.use.Swap(positionsRead) == positionsIgnored {
 			c.outdateDeferred(c.allPartitions())

@@ -50,29 +50,29 @@ type bufferedResponses struct {
 	unpolledBytes atomic.Int64 // responses that no poll has reached
 }
 
-// prefetchLoan is memory of the process's pool, for a response that exceeds PrefetchBytes. The zero value is none.
-type prefetchLoan struct {
+// extraPrefetch is memory of the process's pool, for a response that exceeds PrefetchBytes. The zero value is none.
+type extraPrefetch struct {
 	pool  *readahead.Pool
 	bytes int64
 }
 
-// borrow returns n, or 0 if the pool cannot spare that.
-func (l *prefetchLoan) borrow(pool *readahead.Pool, n int64) int64 {
+// take returns n, or 0 if the pool cannot spare that.
+func (e *extraPrefetch) take(pool *readahead.Pool, n int64) int64 {
 	if n > 0 && pool.Lend(n) {
-		*l = prefetchLoan{pool, n}
+		*e = extraPrefetch{pool, n}
 	}
-	return l.bytes
+	return e.bytes
 }
 
-// transfer leaves the repayment to the caller.
-func (l *prefetchLoan) transfer() prefetchLoan {
-	moved := *l
-	*l = prefetchLoan{}
+// transfer leaves the release to the caller.
+func (e *extraPrefetch) transfer() extraPrefetch {
+	moved := *e
+	*e = extraPrefetch{}
 	return moved
 }
 
-func (l *prefetchLoan) repay() {
-	if due := l.transfer(); due.bytes > 0 {
+func (e *extraPrefetch) release() {
+	if due := e.transfer(); due.bytes > 0 {
 		due.pool.Repay(due.bytes)
 	}
 }

@@ -25,7 +25,7 @@ type prefetchGrowth struct {
 }
 
 // WantedPrefetch returns the bytes by which the next response should exceed its share of PrefetchBytes, or 0.
-// The fetcher passes them in Snapshot.BorrowedBytes if the process has them to spare.
+// The fetcher passes them in Snapshot.ExtraPrefetchBytes if the process has them to spare.
 func (s *Schedule) WantedPrefetch(snap *Snapshot) int64 {
 	busy := snap.Now.Sub(s.growth.at) >= slowAfter
 	if s.growth.earned < earnedToGrow || busy || s.plan.HasLive() {

@@ -174,7 +174,7 @@ func (s *Schedule) partitionBytes(reserved Limit[int64]) Limit[int64] {
 	if plan := &s.plan; s.sharesResponse() && !plan.scope.LiveOnly() && plan.batchBytes > 0 {
 		size.lower(max(reserved.Value/int64(max(1, plan.backlogs)), 2*plan.batchBytes), SharedResponse)
 	}
-	if plan := &s.plan; s.snap.BorrowedBytes > 0 { // the application may slow down with this response in the buffer
+	if plan := &s.plan; s.snap.ExtraPrefetchBytes > 0 { // the application may slow down with this response in the buffer
 		size.lower(max(reserved.Value/int64(max(1, plan.backlogs)), 2*plan.batchBytes, minGrownPartitionBytes), SharedResponse)
 	}
 	if s.plan.peek {

@@ -146,7 +146,7 @@ func (p *State) Route() {
 	}
 
 	if p.fetcher != nil && p.fetcher != f {
-		// The new fetcher does not know of the held request, so CaughtUp would trust an old end offset.
+		// The new fetcher does not know of the deferred request, so CaughtUp would trust an old end offset.
 		p.outdateIfHeldLocked()
 		p.fetcher.Remove(p)
 	}
