@@ -86,7 +86,7 @@ func TestOnlyResultsThatMoreTimeCanChangeAreTimedOut(t *testing.T) {
 		{"liveness", func(t *harness.T) { t.ExpectAs(harness.Live, never(t), t.NewPartition(), -1, "e", "o") }, harness.Fail, true},
 		{"safety", func(t *harness.T) { t.ExpectSafe(harness.Must, never(t), t.NewPartition(), -1, "e", "o") }, harness.Fail, false},
 		{"flaky", func(t *harness.T) {
-			t.Precondition(true, "")
+			t.PreconditionMet()
 			t.ExpectAs(harness.Live, t.Scale(time.Second) > time.Second, t.NewPartition(), -1, "e", "o")
 		}, harness.Warn, true},
 	} {

@@ -63,11 +63,11 @@ func recheck(r *Result, f *Finding) ([]model.Violation, error) {
 	if err != nil {
 		return nil, err
 	}
-	if f.Invariant == "U9" {
+	if f.Invariant == model.RuleMarkerEpoch {
 		if l == nil {
 			return nil, errors.New("the log was not saved")
 		}
-		return model.U9(l), nil
+		return model.CheckMarkerEpoch(l), nil
 	}
 	responses, err := savedResponses(f)
 	switch {
@@ -81,13 +81,13 @@ func recheck(r *Result, f *Finding) ([]model.Violation, error) {
 	case f.Ends != nil && last.OmitsEndOffsets(): // -1 is no end offset, though a saved finding may take it for one
 		return nil, nil
 	case f.Ends != nil:
-		return model.U12(model.EndOffsets{LatestUncommitted: f.Ends.Uncommitted, LatestCommitted: f.Ends.Committed, HighWatermark: last.HighWatermark, LastStableOffset: last.LastStableOffset}), nil
+		return model.CheckConsistentEndOffsets(model.EndOffsets{LatestUncommitted: f.Ends.Uncommitted, LatestCommitted: f.Ends.Committed, HighWatermark: last.HighWatermark, LastStableOffset: last.LastStableOffset}), nil
 	case len(responses) > 1:
 		var h model.MonotonicityChecker
 		h.Check(responses[0])
 		violations, _ := h.Check(last)
 		return violations, nil
-	case f.Invariant == "U1" && f.Harm == "" && last.OmitsEndOffsets() && !last.IsKnownBelowLogEnd() && (l == nil || last.FetchOffset < l.End):
+	case f.Invariant == model.RuleOrderedBounds && f.Harm == "" && last.OmitsEndOffsets() && !last.IsKnownBelowLogEnd() && (l == nil || last.FetchOffset < l.End):
 		// A report without harm has no earlier high watermark either, and the log may have grown after the response.
 		return nil, errors.New("the report does not show whether the response was at the log's end")
 	}

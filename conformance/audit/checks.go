@@ -43,7 +43,7 @@ func (a *auditor) reportFinding(ctx context.Context, f Finding) error {
 	if err := a.findLeader(ctx, 0); err != nil {
 		return err
 	}
-	if f.Rule == "U3" {
+	if f.Rule == model.RuleCompleteList {
 		f.See = seeFaults
 		if txn, exposed := a.runs.find(f.Offset); exposed && a.showsOmission(ctx, txn) {
 			f.KnownFault = OmittedTransactions
@@ -92,7 +92,7 @@ func (a *auditor) fetchChecked(ctx context.Context, spec fetchSpec, heldBackAt i
 			return nil, err
 		}
 	}
-	if slices.ContainsFunc(violations, func(v model.Violation) bool { return v.Invariant == "U7" }) {
+	if slices.ContainsFunc(violations, func(v model.Violation) bool { return v.Invariant == model.RuleValidBatches }) {
 		return nil, errCorrupt
 	}
 	r.dropEmptied()
@@ -116,7 +116,7 @@ func checkForm(r *response) []model.Violation {
 		}
 		return nil
 	})
-	return slices.Concat(corrupt, model.U6(r.FetchObservation), model.U8(r.FetchObservation), model.U5(r.FetchObservation))
+	return slices.Concat(corrupt, model.CheckNoListAtReadUncommitted(r.FetchObservation), model.CheckValidMarkers(r.FetchObservation), model.CheckUniqueEntries(r.FetchObservation))
 }
 
 func isEmptied(b model.Batch) bool { return b.Count == 0 && !b.Control() }
@@ -179,7 +179,7 @@ func (a *auditor) followCompaction(ctx context.Context, log *model.Log, r *respo
 func (a *auditor) checkBatches(ctx context.Context, log *model.Log, r *response) error {
 	check := func(r *response) []model.Violation {
 		r.dropEmptied() // as in the chunk
-		return model.U11(r.FetchObservation, log)
+		return model.CheckImmutableRecords(r.FetchObservation, log)
 	}
 	for repeated := false; ; repeated = true {
 		v, failed := a.newFailure(check(r))
@@ -227,7 +227,7 @@ func (a *auditor) claimDelivery(ctx context.Context, log *model.Log, r *response
 		case outcome == model.NonTransactional:
 			err := a.refuteDrop(ctx, newClaim(b, r, present), "the batch is not transactional and is delivered")
 			// A transient jump can span thousands of batches, and each would cost two requests.
-			if err != nil || !a.result.violates("U13") {
+			if err != nil || !a.result.violates(model.RuleJavaClientResult) {
 				return err
 			}
 			continue
@@ -283,18 +283,18 @@ func (a *auditor) refute(ctx context.Context, c claim, v model.Violation, again 
 // refuteDelivery reports a delivered batch that has an abort marker.
 func (a *auditor) refuteDelivery(ctx context.Context, c claim, marker int64) error {
 	expected := fmt.Sprintf("the batch is covered by abortedTransactions, because pid %d aborted at offset %d", c.batch.ProducerID, marker)
-	return a.refute(ctx, c, model.Violation{Invariant: "U3", Consequence: leakedRecords, Expected: expected}, a.repeatLeak(ctx, c))
+	return a.refute(ctx, c, model.Violation{Invariant: model.RuleCompleteList, Consequence: leakedRecords, Expected: expected}, a.repeatLeak(ctx, c))
 }
 
 // refuteDrop reports a dropped batch that is committed or not transactional.
 func (a *auditor) refuteDrop(ctx context.Context, c claim, expected string) error {
-	return a.refute(ctx, c, model.Violation{Invariant: "U13", Consequence: lostRecords, Expected: expected}, a.repeatDrop(ctx, c))
+	return a.refute(ctx, c, model.Violation{Invariant: model.RuleJavaClientResult, Consequence: lostRecords, Expected: expected}, a.repeatDrop(ctx, c))
 }
 
 // settle verifies the claims about the transactions of a chunk, and carries the open
 // ones over to the next chunk.
 func (a *auditor) settle(ctx context.Context, log *model.Log) error {
-	if v, ok := a.newFailure(model.U9(log)); ok {
+	if v, ok := a.newFailure(model.CheckMarkerEpoch(log)); ok {
 		marker, _ := log.Find(v.Offset)
 		first := &log.Batches[log.Transaction(marker).Batches[0]]
 		if err := a.requireUnchanged(ctx, first); err != nil {

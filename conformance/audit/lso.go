@@ -59,7 +59,7 @@ func (a *auditor) claimStable(ctx context.Context, stable, lso int64, request st
 		a.stable = append(a.stable, stableClaim{stable, high, evidence, spec})
 	}
 	if v, ok := a.newFailure([]model.Violation{{
-		Invariant: "U1", Severity: model.Failure, Offset: high, Expected: "LSO <= high watermark", Observed: evidence,
+		Invariant: model.RuleOrderedBounds, Severity: model.Failure, Offset: high, Expected: "LSO <= high watermark", Observed: evidence,
 		Consequence: "consumers compute wrong lag and may wait forever for the end offset",
 	}}); ok && lso > high {
 		return a.reportResponse(ctx, v, func() (bool, error) {
@@ -103,7 +103,7 @@ func (a *auditor) checkStable(ctx context.Context, txn *model.Transaction, first
 		return false, errLogChanged
 	}
 	v := model.Violation{
-		Invariant: "U2b", Offset: txn.First, Observed: c.evidence,
+		Invariant: model.RuleOpenTransactions, Offset: txn.First, Observed: c.evidence,
 		Consequence: "read_committed consumers read beyond an open transaction, or records whose marker is lost",
 		Expected:    fmt.Sprintf("nothing at or after offset %d is stable, because pid %d has no marker between there and offset %d", txn.First, txn.ProducerID, c.highWatermark),
 	}
@@ -144,7 +144,7 @@ func (s *source) lacksMarker(ctx context.Context, producerID, from int64) (bool,
 func (a *auditor) checkLSOAdvances(ctx context.Context) error {
 	lso := a.lso
 	want := min(a.settled(), a.result.Until)
-	if len(a.result.Findings) > 0 || slices.ContainsFunc(a.result.TransientFindings, func(f Finding) bool { return f.Rule == "U2b" }) {
+	if len(a.result.Findings) > 0 || slices.ContainsFunc(a.result.TransientFindings, func(f Finding) bool { return f.Rule == model.RuleOpenTransactions }) {
 		return nil // open may lack a transaction that was reported
 	}
 	if a.unmarked.cause == maybeRemoved {

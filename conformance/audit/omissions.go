@@ -50,7 +50,7 @@ func (a *auditor) probeRun(ctx context.Context, run []exposedTxn) error {
 		if b := r.delivered(txn); b != nil && b.LeaderEpoch <= txn.leaderEpoch {
 			err := a.refuteDelivery(ctx, newClaim(b, r, true), txn.marker)
 			// After a transient finding, the run may still hide another transaction.
-			if err != nil || a.result.violates("U3") {
+			if err != nil || a.result.violates(model.RuleCompleteList) {
 				return err
 			}
 		}

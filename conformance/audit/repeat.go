@@ -131,7 +131,7 @@ func (s *source) recoverFromJump(ctx context.Context, jumped, later *response) (
 	spec, skipped := jumped.spec, &later.all[0]
 	spec.limits.sequential = false
 	f := Finding{
-		Rule: "U13", Broker: s.target().node, Offset: skipped.Base, Consequence: "consumers skip records or markers",
+		Rule: model.RuleJavaClientResult, Broker: s.target().node, Offset: skipped.Base, Consequence: "consumers skip records or markers",
 		Expected: fmt.Sprintf("the response begins with batch %d..%d, which a later request has returned", skipped.Base, skipped.Last),
 		Observed: fmt.Sprintf("Fetch at %d at read_uncommitted began at offset %d", spec.offset, jumped.start()),
 	}

@@ -46,7 +46,7 @@ func auditReplicas(ctx context.Context, s source) Result {
 	for _, a := range auditors {
 		total.include(&a.result, fmt.Sprintf("broker %d", a.replica))
 		if a.err == nil || errors.Is(a.err, errEnoughFindings) {
-			tooHigh := slices.ContainsFunc(a.result.Findings, func(f Finding) bool { return f.Rule == "U2b" })
+			tooHigh := slices.ContainsFunc(a.result.Findings, func(f Finding) bool { return f.Rule == model.RuleOpenTransactions })
 			readable = append(readable, &replicaLog{source: a.pinned(a.replica), lsoTooHigh: tooHigh})
 		}
 	}

@@ -106,7 +106,7 @@ func (t *T) WantNoBatches(a FetchResult) {
 // WantOpenTxnsHidden asserts that a response does not extend into a transaction
 // that was open throughout the request.
 func (t *T) WantOpenTxnsHidden(a FetchResult) {
-	for _, b := range model.U2b(a.FetchObservation) {
+	for _, b := range model.CheckOpenTransactions(a.FetchObservation) {
 		t.ReportAs(Must, a.Partition, b.Offset, b.Expected, b.Observed)
 	}
 }

@@ -21,7 +21,7 @@ func TestDisabledBrokersAreRestored(t *testing.T) {
 		after func(*harness.T)
 		want  harness.Outcome
 	}{
-		"completed":    {func(t *harness.T) { t.Precondition(true, "") }, harness.Pass},
+		"completed":    {func(t *harness.T) { t.PreconditionMet() }, harness.Pass},
 		"inconclusive": {func(t *harness.T) { t.Inconclusivef("no") }, harness.Inconclusive},
 		"skipped":      {func(t *harness.T) { t.Skip(harness.ReasonRefused, "") }, harness.Skip},
 		"panicked":     {func(*harness.T) { panic("oh") }, harness.Inconclusive},
@@ -66,7 +66,7 @@ func TestHookFailureIsInconclusive(t *testing.T) {
 				report := harnesstest.Run(t.Context(), t, c, h.Install, harnesstest.NewCase(func(t *harness.T) {
 					t.DisableBroker(harness.ActionKill, 1)
 					t.RestoreBroker(1)
-					t.Precondition(true, "")
+					t.PreconditionMet()
 				}))
 				require.Equal(t, harness.Inconclusive, report.Results[0].Outcome)
 				require.Equal(t, k.reason, report.Results[0].Reason)

@@ -50,7 +50,7 @@ func TestCleanupKeepsPreexistingTopic(t *testing.T) {
 		require.NoError(t, err)
 		r := harnesstest.Run(t.Context(), t, c, func(config *harness.Options) { config.Prefix = harnesstest.NamePrefix + id + "-" }, harnesstest.NewCase(func(t *harness.T) {
 			t.NewPartition()
-			t.Precondition(true, "")
+			t.PreconditionMet()
 		})).Results[0]
 		require.Equal(t, harness.Inconclusive, r.Outcome)
 		require.Contains(t, r.Reason, "TOPIC_ALREADY_EXISTS")
@@ -66,7 +66,7 @@ func TestCleanupRemovesCreatedResources(t *testing.T) {
 		return harnesstest.NewCase(func(t *harness.T) {
 			p, w := t.NewPartition(), t.NewProducer()
 			w.Write(p, 1)
-			t.Precondition(true, "")
+			t.PreconditionMet()
 			then(t)
 		})
 	}
@@ -137,7 +137,7 @@ func TestCleanupBatchesDeletions(t *testing.T) {
 		Keys: []kmsg.Key{kmsg.DeleteTopics, kmsg.DeleteGroups, kmsg.FindCoordinator}, Request: func(c *mutant.Call) { requests[kmsg.Key(c.Request.Key())]++ },
 	}
 	_, report := harnesstest.RunWithFault(t, count, func(o *harness.Options) { o.AllowAdmin = true }, harnesstest.NewCase(func(t *harness.T) {
-		t.Precondition(true, "")
+		t.PreconditionMet()
 		for range 12 {
 			p := t.NewPartition()
 			t.WriteNonTransactional(p, 1)

@@ -238,10 +238,10 @@ func AbortedTxnMismatches(a FetchResult, w ExpectedRecords) (faults []Mismatch) 
 			}
 		}
 	}
-	add(ExtraRecord, model.U3(a.FetchObservation, w.Log))
+	add(ExtraRecord, model.CheckCompleteList(a.FetchObservation, w.Log))
 	if !w.Log.Produced {
-		add(MissingRecord, model.U4(a.FetchObservation, w.Log))
+		add(MissingRecord, model.CheckCorrectList(a.FetchObservation, w.Log))
 	}
-	add(MissingRecord, model.U5(a.FetchObservation))
+	add(MissingRecord, model.CheckUniqueEntries(a.FetchObservation))
 	return faults
 }

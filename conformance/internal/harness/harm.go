@@ -1,6 +1,10 @@
 package harness
 
-import "cmp"
+import (
+	"cmp"
+
+	"example.com/readcommitted/conformance/internal/model"
+)
 
 // Harm is the worst effect of a finding on applications. Reports rank their causes by it.
 type Harm string
@@ -25,9 +29,9 @@ func (t *T) harmOf(class Class, f Finding) Harm {
 
 func harmOfInvariant(name string, outcome Outcome) Harm {
 	switch {
-	case outcome != Fail, name == "U1", name == "U10", name == "U12": // those three check reported offsets
+	case outcome != Fail, name == model.RuleOrderedBounds, name == model.RuleMonotonicBounds, name == model.RuleConsistentEndOffsets: // those three check reported offsets
 		return HarmOther
-	case name == "U7", name == "U8": // clients fail on a malformed batch
+	case name == model.RuleValidBatches, name == model.RuleValidMarkers: // clients fail on a malformed batch
 		return HarmStall
 	}
 	return HarmRecords

@@ -109,7 +109,7 @@ func (t *T) checkFetches(logs map[model.Partition]*model.Log) (unconfirmed strin
 			compared = false
 		}
 		if compared {
-			t.countCheck("U10")
+			t.countCheck(model.RuleMonotonicBounds)
 		}
 		for _, b := range violations {
 			t.reportViolation(v.Partition, b, nil, before, v)
@@ -123,9 +123,9 @@ func (t *T) checkFetches(logs map[model.Partition]*model.Log) (unconfirmed strin
 	}
 	for p, l := range logs {
 		if len(l.Transactions) > 0 && !l.Produced {
-			t.countCheck("U9")
+			t.countCheck(model.RuleMarkerEpoch)
 		}
-		for _, b := range model.U9(l) {
+		for _, b := range model.CheckMarkerEpoch(l) {
 			t.reportViolation(p, b, nil)
 		}
 		t.Try(func() {
@@ -166,11 +166,11 @@ func (t *T) checkEndOffsets(p model.Partition) (unconfirmed string) {
 	if after, idle := t.idleState(p); !idleBefore || !idle || before != after || a.ErrorCode != 0 {
 		return ""
 	}
-	violations := model.U12(ends)
+	violations := model.CheckConsistentEndOffsets(ends)
 	if len(violations) > 0 && !t.SameLeaderEpoch(a.FetchObservation, a.FetchObservation) {
 		return describeUnconfirmed(p, violations[0])
 	}
-	t.countCheck("U12")
+	t.countCheck(model.RuleConsistentEndOffsets)
 	for _, b := range violations {
 		t.reportViolation(p, b, &ends, a.FetchObservation)
 	}
@@ -190,7 +190,7 @@ func (t *T) applyRules(v *model.FetchObservation, l *model.Log) []model.Violatio
 		if !rule.Applies(v) || rule.NeedsLog && !t.logCovers(v, l) {
 			continue
 		}
-		if rule.NeedsLog && l.Produced && rule.Name != "U13" {
+		if rule.NeedsLog && l.Produced && rule.Name != model.RuleJavaClientResult {
 			continue // only the delivered records can be checked without markers
 		}
 		out = append(out, rule.Check(v, l)...)
@@ -216,7 +216,7 @@ func (t *T) logCovers(v *model.FetchObservation, l *model.Log) bool {
 // with the offending response last; there are none if the log itself is invalid.
 func (t *T) reportViolation(p model.Partition, b model.Violation, ends *model.EndOffsets, fetches ...*model.FetchObservation) {
 	outcome, bad := OutcomeOf(b.Severity)
-	tolerated := t.unorderedAllowed && b.Invariant == "U5" && outcome == Warn
+	tolerated := t.unorderedAllowed && b.Invariant == model.RuleUniqueEntries && outcome == Warn
 	if !bad || tolerated {
 		t.NoteOnce(b.Invariant + ": " + b.Requirement + "; observed " + b.Observed)
 		return

@@ -75,7 +75,7 @@ func (t *T) ReadBatches(p model.Partition, from, to int64) []model.Batch {
 // scenario.
 func (t *T) StopCorrupt(p model.Partition, a FetchResult) {
 	t.report(Finding{
-		Outcome: Fail, Harm: HarmStall, Invariant: "U7", Topic: p.Topic, Partition: p.Index, Offset: a.ParseErr.Offset,
+		Outcome: Fail, Harm: HarmStall, Invariant: model.RuleValidBatches, Topic: p.Topic, Partition: p.Index, Offset: a.ParseErr.Offset,
 		Requirement: "a Fetch response contains valid v2 record batches",
 		Consequence: "clients may be unable to read the partition",
 		Expected:    "batches", Observed: a.ParseErr.Error(), fetches: []*model.FetchObservation{a.FetchObservation},

@@ -117,7 +117,7 @@ func (t *T) requireDeliveredWithoutMarkers(p model.Partition, responses []FetchR
 func (r *Result) failuresWithoutLog() []Finding {
 	return slices.DeleteFunc(slices.Clone(r.Findings), func(f Finding) bool {
 		singleResponse := slices.ContainsFunc(model.Rules, func(rule model.Rule) bool { return rule.Name == f.Invariant && !rule.NeedsLog })
-		return f.Outcome != Fail || !singleResponse && f.Invariant != "U10"
+		return f.Outcome != Fail || !singleResponse && f.Invariant != model.RuleMonotonicBounds
 	})
 }
 

@@ -25,7 +25,7 @@ func withClass(class harness.Class, s *harness.Case) *harness.Case { s.Class = c
 var noPartition = model.Partition{}
 
 func TestScenarioOutcomes(t *testing.T) {
-	meetPrecondition := func(t *harness.T) { t.Precondition(true, "") }
+	meetPrecondition := func(t *harness.T) { t.PreconditionMet() }
 	failAs := func(class harness.Class) func(*harness.T) {
 		return func(t *harness.T) { meetPrecondition(t); t.ExpectAs(class, false, noPartition, -1, "e", "o") }
 	}
@@ -38,7 +38,7 @@ func TestScenarioOutcomes(t *testing.T) {
 		{"no failed assertion", harnesstest.NewCase(meetPrecondition), harness.Pass, ""},
 		{"no precondition checked", harnesstest.NewCase(func(*harness.T) {}), harness.Inconclusive, "no precondition was checked"},
 		{"unmet precondition", harnesstest.NewCase(func(t *harness.T) { t.Precondition(false, "the log is %s", "empty") }), harness.Inconclusive, "precondition not met: the log is empty"},
-		{"one of two preconditions unmet", harnesstest.NewCase(func(t *harness.T) { t.Precondition(false, "x"); t.Precondition(true, "") }), harness.Inconclusive, "precondition not met: x"},
+		{"one of two preconditions unmet", harnesstest.NewCase(func(t *harness.T) { t.Precondition(false, "x"); t.PreconditionMet() }), harness.Inconclusive, "precondition not met: x"},
 		{"failure with an unmet precondition", harnesstest.NewCase(func(t *harness.T) { t.Expect(false, noPartition, -1, "e", "o"); t.Precondition(false, "x") }), harness.Inconclusive, "precondition not met: x"},
 		{"MUST assertion fails", harnesstest.NewCase(failAs(harness.Must)), harness.Fail, ""},
 		{"SHOULD assertion fails", harnesstest.NewCase(failAs(harness.Should)), harness.Warn, ""},
@@ -73,7 +73,7 @@ func TestPanicIsAttributedToChecker(t *testing.T) {
 	for name, body := range map[string]func(*harness.T){
 		"in the scenario body":    func(*harness.T) { panic("oh") },
 		"in a concurrent step":    func(t *harness.T) { t.Concurrently(func() { panic("oh") }, func() { t.Sleep(time.Minute, "the end") }) },
-		"in the invariant checks": func(t *harness.T) { t.Precondition(true, ""); t.CorruptFetches() },
+		"in the invariant checks": func(t *harness.T) { t.PreconditionMet(); t.CorruptFetches() },
 	} {
 		t.Run(name, func(t *testing.T) {
 			r := harnesstest.RunCase(t, harnesstest.NewCase(body))
@@ -88,7 +88,7 @@ func TestPanicIsAttributedToChecker(t *testing.T) {
 
 func TestTimeLimitIsInconclusive(t *testing.T) {
 	t.Parallel()
-	s := harnesstest.NewCase(func(t *harness.T) { t.Precondition(true, ""); t.Sleep(time.Minute, "the end") })
+	s := harnesstest.NewCase(func(t *harness.T) { t.PreconditionMet(); t.Sleep(time.Minute, "the end") })
 	s.Limit = 100 * time.Millisecond
 	r := harnesstest.RunCase(t, s)
 	require.Equal(t, harness.Inconclusive, r.Outcome)
@@ -115,7 +115,7 @@ func TestRequestCutOffByTheTimeLimitDoesNotBlameTheBroker(t *testing.T) {
 
 func TestRepeatedFindingsAreCollapsed(t *testing.T) {
 	r := harnesstest.RunCase(t, harnesstest.NewCase(func(t *harness.T) {
-		t.Precondition(true, "")
+		t.PreconditionMet()
 		for range 10 {
 			t.Expect(false, noPartition, -1, "e", "o")
 			t.ExpectAs(harness.Should, false, noPartition, -1, "e", "o")
@@ -257,7 +257,7 @@ func TestScenarioRetryPolicy(t *testing.T) {
 			r := harnesstest.RunCase(t, withClass(k.class, harnesstest.NewCase(func(t *harness.T) {
 				runs++
 				timeouts = append(timeouts, t.Scale(time.Second))
-				t.Precondition(true, "")
+				t.PreconditionMet()
 				k.body(t, runs == 1)
 			})))
 			require.Equal(t, k.want, r.Outcome, "%s\n%s", r.Reason, harnesstest.FormatFindings(r))
@@ -337,7 +337,7 @@ func TestInconclusiveResultsRecordCause(t *testing.T) {
 		"non-retriable error":   {func(t *harness.T) { t.StopRejected("x", nil, kerr.UnknownServerError.Code) }, harness.CauseStepFailed},
 		"misleading reason":     {func(t *harness.T) { t.Inconclusivef("unreachable") }, harness.CauseStepFailed},
 		"unmet precondition":    {func(t *harness.T) { t.Precondition(false, "unreachable") }, harness.CausePrecondition},
-		"unchecked consumer":    {func(t *harness.T) { t.Precondition(true, ""); t.MarkConsumerUnchecked("x") }, harness.CauseClient},
+		"unchecked consumer":    {func(t *harness.T) { t.PreconditionMet(); t.MarkConsumerUnchecked("x") }, harness.CauseClient},
 		"panic":                 {func(*harness.T) { panic("x") }, harness.CauseChecker},
 		"skip after a downgraded finding": {func(t *harness.T) {
 			t.Expect(false, noPartition, -1, "e", "o")
@@ -356,7 +356,7 @@ func TestInconclusiveResultsRecordCause(t *testing.T) {
 func runAttempts(t *testing.T, body func(t *harness.T, p model.Partition, attempt int)) (r harness.Result, topics []string) {
 	t.Helper()
 	s := &harness.Case{ID: "Z-01", Class: harness.Must, TxnVersions: harness.OnlyTV1, Run: func(t *harness.T) {
-		t.Precondition(true, "")
+		t.PreconditionMet()
 		p := t.NewPartition()
 		topics = append(topics, p.Topic)
 		body(t, p, len(topics))
@@ -396,7 +396,7 @@ func TestSafetyFailureIsNotRetried(t *testing.T) {
 func TestFindingsIncludeRelevantRequests(t *testing.T) {
 	t.Parallel()
 	r := harnesstest.RunCase(t, harnesstest.NewCase(func(t *harness.T) {
-		t.Precondition(true, "")
+		t.PreconditionMet()
 		p, w := t.NewPartition(), t.NewProducer()
 		w.Write(p, 2)
 		w.Commit()
@@ -474,7 +474,7 @@ func TestRetriesShareTheTimeLimit(t *testing.T) {
 			attempts := 0
 			s := harnesstest.NewCase(func(t *harness.T) {
 				attempts++
-				t.Precondition(true, "")
+				t.PreconditionMet()
 				if attempts == 1 || reportsFirst && attempts == 2 {
 					t.ReportAs(harness.Live, model.Partition{}, -1, "progress", "none")
 				}
@@ -491,7 +491,7 @@ func TestRetriesShareTheTimeLimit(t *testing.T) {
 func TestWaitGivesUpOnlyOnEvidenceFromAfterItsLimit(t *testing.T) {
 	t.Parallel()
 	r := harnesstest.RunCase(t, harnesstest.NewCase(func(h *harness.T) {
-		h.Precondition(true, "")
+		h.PreconditionMet()
 		// Each evaluation takes longer than the limit, and describes its start.
 		becomesTrueAfter := func(d time.Duration) bool {
 			at := time.Now().Add(d)
@@ -515,7 +515,7 @@ func TestSlowShortResponsesAreNoMissingBatches(t *testing.T) {
 			for range 70 {
 				t.WriteNonTransactional(p, 1)
 			}
-			t.Precondition(true, "")
+			t.PreconditionMet()
 			t.WantBatchesUpTo(t.FetchCommitted(p, 0), 70)
 		})
 		s.Limit = time.Hour

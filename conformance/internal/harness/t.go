@@ -150,6 +150,9 @@ func (t *T) Precondition(ok bool, format string, args ...any) {
 	t.PreconditionCause(CausePrecondition, ok, format, args...)
 }
 
+// PreconditionMet is like Precondition, for a place that a scenario reaches only in the situation under test.
+func (t *T) PreconditionMet() { t.Precondition(true, "") }
+
 // PreconditionCause records a precondition, and the cause code to report if it is not met.
 func (t *T) PreconditionCause(cause string, ok bool, format string, args ...any) {
 	t.mu.Lock()

@@ -87,7 +87,7 @@ func TestSharedTopics(t *testing.T) {
 	partitions := map[string]int{}
 	use := func(configs ...string) func(*harness.T) {
 		return func(t *harness.T) {
-			t.Precondition(true, "")
+			t.PreconditionMet()
 			for range 2 {
 				for _, p := range t.NewPartitions(40, configs...) {
 					topics[p.Topic] = true
@@ -141,7 +141,7 @@ func TestClusterHealthIncludesSharedTopics(t *testing.T) {
 	r, _ := harnesstest.RunWithFault(t, emptyISR, func(c *harness.Options) { c.ReuseTopics = true }, harnesstest.NewCase(func(tr *harness.T) {
 		tr.WriteNonTransactional(tr.NewPartition(), 1)
 		problem = tr.ClusterProblem()
-		tr.Precondition(true, "")
+		tr.PreconditionMet()
 	}))
 	require.Equal(t, harness.Pass, r.Outcome, r.Reason)
 	require.Contains(t, problem, "-shared-")
@@ -171,7 +171,7 @@ func TestRecordsDeletedByRetention(t *testing.T) {
 				r := harnesstest.Run(t.Context(), t, c, func(config *harness.Options) { config.TopicConfig = k.settings }, harnesstest.NewCase(func(tr *harness.T) {
 					p := tr.NewPartition()
 					tr.WriteNonTransactional(p, 3)
-					tr.Precondition(true, "")
+					tr.PreconditionMet()
 					below := kadm.Offsets{}
 					below.AddOffset(p.Topic, p.Index, 2, -1)
 					_, err := c.Admin().DeleteRecords(t.Context(), below)
@@ -220,7 +220,7 @@ func TestDefaultTopicConfigs(t *testing.T) {
 	createTwoTopics := func(tr *harness.T) {
 		tr.NewPartition()
 		tr.NewPartition("cleanup.policy=compact")
-		tr.Precondition(true, "")
+		tr.PreconditionMet()
 	}
 	for name, k := range map[string]struct {
 		bad         string

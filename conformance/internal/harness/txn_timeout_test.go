@@ -87,7 +87,7 @@ func TestLSOMustAdvanceAfterAbort(t *testing.T) {
 				t.WriteNonTransactional(p, 1)
 				w.Write(p, 2)
 				w.Abort()
-				t.Precondition(true, "")
+				t.PreconditionMet()
 				body(t, p)
 			}
 			r, _ := harnesstest.RunWithFault(t, laggingLSO(time.Hour), nil, harnesstest.NewCase(aborts))
@@ -134,7 +134,7 @@ func TestRejectedTxnTimeoutIsLowered(t *testing.T) {
 		t.Run(limit.String(), func(t *testing.T) {
 			var all []time.Duration
 			r, report := harnesstest.RunWithFault(t, maxTxnTimeout(limit, &all), nil, harnesstest.NewCase(func(tr *harness.T) {
-				tr.Precondition(true, "")
+				tr.PreconditionMet()
 				w := tr.NewProducer()
 				require.True(t, tr.NewUninitializedProducer(w.TransactionalID, harness.DefaultTxnTimeout).TryInit().OK(), "TryInit must also use an accepted timeout")
 				p := tr.NewPartition()
@@ -167,7 +167,7 @@ func TestTxnOutlivesLoweredTimeout(t *testing.T) {
 			t.Parallel()
 			var all []time.Duration
 			r, _ := harnesstest.RunWithFault(t, maxTxnTimeout(cluster.MinTxnTimeout, &all), nil, harnesstest.NewCase(func(tr *harness.T) {
-				tr.Precondition(true, "")
+				tr.PreconditionMet()
 				p, w := tr.NewPartition(), tr.NewProducerWithID(tr.NewTransactionalID(), k.timeout)
 				w.Write(p, 1)
 				tr.Sleep(cluster.MinTxnTimeout, "the transaction timeout")
@@ -238,7 +238,7 @@ func TestWaitTxnTimeoutUsesAbortInterval(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			s := harnesstest.NewCase(func(tr *harness.T) {
-				tr.Precondition(true, "")
+				tr.PreconditionMet()
 				w, began := tr.NewUninitializedProducer(tr.NewTransactionalID(), timeout), time.Now()
 				late := tr.WaitTxnTimeout(w, began, func() bool { return time.Since(began) >= k.after })
 				tr.Expect(late == "", noPartition, -1, "an abort by "+late, "none")

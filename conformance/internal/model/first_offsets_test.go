@@ -42,7 +42,7 @@ func TestFirstOffsetsThatU4Accepts(t *testing.T) {
 			for _, first := range tt.listed {
 				v.AbortedTxns = append(v.AbortedTxns, AbortedTxn{7, first})
 			}
-			require.Equal(t, tt.valid, len(U4(v, l)) == 0)
+			require.Equal(t, tt.valid, len(CheckCorrectList(v, l)) == 0)
 		})
 	}
 }

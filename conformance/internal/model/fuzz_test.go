@@ -70,6 +70,6 @@ func runAllRules(batches []model.Batch) {
 		LastStableOffset: end, HighWatermark: end, Batches: batches, AbortedTxns: []model.AbortedTxn{{ProducerID: batches[0].ProducerID, FirstOffset: batches[0].Base}},
 	}
 	violatedRules(v, l)
-	model.U9(l)
+	model.CheckMarkerEpoch(l)
 	_ = l.String()
 }

@@ -75,7 +75,7 @@ func TestMarkerEpoch(t *testing.T) {
 		{"epoch older than the last batch", "batch 0 producer=7 txn epoch=3\nbatch 1 producer=7 txn epoch=4\nabort 2 producer=7 epoch=3", "U9"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			require.Equal(t, c.want, strings.Join(names(model.U9(logOf(t, c.log))), ", "))
+			require.Equal(t, c.want, strings.Join(names(model.CheckMarkerEpoch(logOf(t, c.log))), ", "))
 		})
 	}
 }

@@ -53,7 +53,7 @@ func (h *MonotonicityChecker) Check(v *FetchObservation) (out []Violation, compa
 	// exceed the high watermark of the same response, but not of the next one.
 	if v.Isolation == ReadCommitted && prev.LastStableOffset > v.HighWatermark {
 		out = append(out, Violation{
-			Invariant: "U1", Severity: Failure, Offset: v.HighWatermark,
+			Invariant: RuleOrderedBounds, Severity: Failure, Offset: v.HighWatermark,
 			Requirement: "the last stable offset never exceeds the high watermark of the next response",
 			Consequence: "consumers see a last stable offset beyond the replicated data",
 			Expected:    fmt.Sprintf("HW >= %d", prev.LastStableOffset),
@@ -88,7 +88,7 @@ func checkMonotonic(prev, v *FetchObservation, justElected bool) []Violation {
 			return
 		}
 		out = append(out, Violation{
-			Invariant: "U10", Severity: Failure, Offset: current,
+			Invariant: RuleMonotonicBounds, Severity: Failure, Offset: current,
 			Requirement: "the log start offset, last stable offset and high watermark never decrease on one connection to one leader",
 			Consequence: "positions and lag may move backwards, and consumers may reset their offsets or read duplicates",
 			Expected:    fmt.Sprintf("%s >= %d", name, old),

@@ -101,7 +101,7 @@ func TestValidResponsesHaveNoViolations(t *testing.T) {
 	testseed.Rapid(t)
 	rapid.Check(t, func(t *rapid.T) {
 		l := drawLog(t)
-		require.Empty(t, model.U9(l), "%s", l)
+		require.Empty(t, model.CheckMarkerEpoch(l), "%s", l)
 		after := trimmed(l, int64(rapid.IntRange(0, int(l.End)).Draw(t, "log start")))
 		for from := range l.End + 1 {
 			for _, isolation := range []int8{model.ReadUncommitted, model.ReadCommitted} {

@@ -1,5 +1,23 @@
 package model
 
+// The IDs of the invariants. Stored reports and known-failing files have them, so they never change.
+const (
+	RuleOrderedBounds           = "U1"
+	RuleEndOffset               = "U2"
+	RuleOpenTransactions        = "U2b"
+	RuleCompleteList            = "U3"
+	RuleCorrectList             = "U4"
+	RuleUniqueEntries           = "U5"
+	RuleNoListAtReadUncommitted = "U6"
+	RuleValidBatches            = "U7"
+	RuleValidMarkers            = "U8"
+	RuleMarkerEpoch             = "U9"
+	RuleMonotonicBounds         = "U10"
+	RuleImmutableRecords        = "U11"
+	RuleConsistentEndOffsets    = "U12"
+	RuleJavaClientResult        = "U13"
+)
+
 // Rule is an invariant of a single Fetch response.
 type Rule struct {
 	Name string
@@ -11,19 +29,19 @@ type Rule struct {
 }
 
 // Rules lists the invariants of a single response, in order. For the others, see
-// [MonotonicityChecker] (U10, and U1 under load), [U9] and [U12].
+// [MonotonicityChecker] (U10, and U1 under load), [CheckMarkerEpoch] and [CheckConsistentEndOffsets].
 var Rules = []Rule{
-	{"U1", isQuiescent, withoutLog(U1), false},
-	{"U2", isQuiescent, withoutLog(U2), false},
-	{"U2b", func(v *FetchObservation) bool { return isReadCommitted(v) && len(v.OpenTxns) > 0 }, withoutLog(U2b), false},
-	{"U3", func(v *FetchObservation) bool { return isReadCommitted(v) && len(v.Batches) > 0 }, U3, true},
-	{"U4", func(v *FetchObservation) bool { return isReadCommitted(v) && len(v.AbortedTxns) > 0 }, U4, true},
-	{"U5", func(v *FetchObservation) bool { return len(v.AbortedTxns) > 0 }, withoutLog(U5), false},
-	{"U6", func(v *FetchObservation) bool { return v.Isolation == ReadUncommitted }, withoutLog(U6), false},
-	{"U7", func(v *FetchObservation) bool { return len(v.Batches) > 0 || v.ParseErr != nil }, withoutLog(U7), false},
-	{"U8", hasMarkers, withoutLog(U8), false},
-	{"U11", func(v *FetchObservation) bool { return len(v.Batches) > 0 }, U11, true},
-	{"U13", func(v *FetchObservation) bool { return isReadCommitted(v) && len(v.Batches) > 0 }, U13, true},
+	{RuleOrderedBounds, isQuiescent, withoutLog(CheckOrderedBounds), false},
+	{RuleEndOffset, isQuiescent, withoutLog(CheckEndOffset), false},
+	{RuleOpenTransactions, func(v *FetchObservation) bool { return isReadCommitted(v) && len(v.OpenTxns) > 0 }, withoutLog(CheckOpenTransactions), false},
+	{RuleCompleteList, func(v *FetchObservation) bool { return isReadCommitted(v) && len(v.Batches) > 0 }, CheckCompleteList, true},
+	{RuleCorrectList, func(v *FetchObservation) bool { return isReadCommitted(v) && len(v.AbortedTxns) > 0 }, CheckCorrectList, true},
+	{RuleUniqueEntries, func(v *FetchObservation) bool { return len(v.AbortedTxns) > 0 }, withoutLog(CheckUniqueEntries), false},
+	{RuleNoListAtReadUncommitted, func(v *FetchObservation) bool { return v.Isolation == ReadUncommitted }, withoutLog(CheckNoListAtReadUncommitted), false},
+	{RuleValidBatches, func(v *FetchObservation) bool { return len(v.Batches) > 0 || v.ParseErr != nil }, withoutLog(CheckValidBatches), false},
+	{RuleValidMarkers, hasMarkers, withoutLog(CheckValidMarkers), false},
+	{RuleImmutableRecords, func(v *FetchObservation) bool { return len(v.Batches) > 0 }, CheckImmutableRecords, true},
+	{RuleJavaClientResult, func(v *FetchObservation) bool { return isReadCommitted(v) && len(v.Batches) > 0 }, CheckJavaClientResult, true},
 }
 
 func withoutLog(check func(*FetchObservation) []Violation) func(*FetchObservation, *Log) []Violation {

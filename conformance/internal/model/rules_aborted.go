@@ -6,9 +6,9 @@ import (
 	"sort"
 )
 
-// U5 checks that abortedTransactions has no duplicates and that each producer's
+// CheckUniqueEntries checks that abortedTransactions has no duplicates and that each producer's
 // entries are in ascending order.
-func U5(v *FetchObservation) []Violation {
+func CheckUniqueEntries(v *FetchObservation) []Violation {
 	var out []Violation
 	seen := map[AbortedTxn]bool{}
 	last := map[int64]int64{}
@@ -17,7 +17,7 @@ func U5(v *FetchObservation) []Violation {
 		switch {
 		case seen[e]:
 			out = append(out, Violation{
-				Invariant: "U5", Severity: Failure, Offset: e.FirstOffset,
+				Invariant: RuleUniqueEntries, Severity: Failure, Offset: e.FirstOffset,
 				Requirement: "abortedTransactions has no duplicate entries",
 				Consequence: "clients that queue the entries, such as kgo, may drop the producer's next committed transaction",
 				Expected:    "one entry " + e.String(),
@@ -25,7 +25,7 @@ func U5(v *FetchObservation) []Violation {
 			})
 		case ok && e.FirstOffset < before:
 			out = append(out, Violation{
-				Invariant: "U5", Severity: Warning, Offset: e.FirstOffset,
+				Invariant: RuleUniqueEntries, Severity: Warning, Offset: e.FirstOffset,
 				Requirement: "each producer's abortedTransactions entries are in ascending order",
 				Consequence: "clients that do not sort the entries may deliver aborted records",
 				Expected:    "ascending first offsets for pid " + fmt.Sprint(e.ProducerID),
@@ -38,14 +38,14 @@ func U5(v *FetchObservation) []Violation {
 	return out
 }
 
-// U6 checks that a read_uncommitted response lists no aborted transactions. An
+// CheckNoListAtReadUncommitted checks that a read_uncommitted response lists no aborted transactions. An
 // empty list in place of null is only informational.
-func U6(v *FetchObservation) []Violation {
+func CheckNoListAtReadUncommitted(v *FetchObservation) []Violation {
 	if v.Isolation != ReadUncommitted || v.AbortedTxnsNull {
 		return nil
 	}
 	b := Violation{
-		Invariant: "U6", Severity: Info, Offset: -1,
+		Invariant: RuleNoListAtReadUncommitted, Severity: Info, Offset: -1,
 		Requirement: "abortedTransactions is null at read_uncommitted",
 		Consequence: "clients that apply abortedTransactions at any isolation level, as kgo once did, may drop records",
 		Expected:    "null",
@@ -57,8 +57,8 @@ func U6(v *FetchObservation) []Violation {
 	return []Violation{b}
 }
 
-// U3 checks that abortedTransactions covers every aborted batch in the response.
-func U3(v *FetchObservation, l *Log) []Violation {
+// CheckCompleteList checks that abortedTransactions covers every aborted batch in the response.
+func CheckCompleteList(v *FetchObservation, l *Log) []Violation {
 	if v.Isolation != ReadCommitted {
 		return nil
 	}
@@ -78,7 +78,7 @@ func U3(v *FetchObservation, l *Log) []Violation {
 		}
 		txn := l.Transaction(at)
 		out = append(out, Violation{
-			Invariant: "U3", Severity: Failure, Offset: b.Base,
+			Invariant: RuleCompleteList, Severity: Failure, Offset: b.Base,
 			Requirement: "every aborted batch in a response is covered by an abortedTransactions entry",
 			Consequence: "clients deliver records of an aborted transaction",
 			Expected:    fmt.Sprintf("fetch at %d: an entry %s", v.FetchOffset, AbortedTxn{txn.ProducerID, txn.First}),
@@ -104,9 +104,9 @@ func covered(firstOffsets []int64, b *Batch, l *Log) bool {
 	return k < len(firstOffsets) && firstOffsets[k] <= b.Last
 }
 
-// U4 checks that every abortedTransactions entry matches a transaction whose
+// CheckCorrectList checks that every abortedTransactions entry matches a transaction whose
 // abort marker is at or after the fetch offset.
-func U4(v *FetchObservation, l *Log) []Violation {
+func CheckCorrectList(v *FetchObservation, l *Log) []Violation {
 	if v.Isolation != ReadCommitted {
 		return nil
 	}
@@ -126,7 +126,7 @@ func U4(v *FetchObservation, l *Log) []Violation {
 			continue
 		}
 		out = append(out, Violation{
-			Invariant: "U4", Severity: Failure, Offset: e.FirstOffset,
+			Invariant: RuleCorrectList, Severity: Failure, Offset: e.FirstOffset,
 			Requirement: "an abortedTransactions entry belongs to a transaction whose abort marker is at or after the fetch offset",
 			Consequence: "clients may drop committed records of that producer until its next abort marker",
 			Expected:    fmt.Sprintf("fetch at %d: %s", v.FetchOffset, want),

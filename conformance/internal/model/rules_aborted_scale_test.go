@@ -109,7 +109,7 @@ func TestAbortedRulesMatchNaiveReference(t *testing.T) {
 			}
 		}
 		var got []int64
-		for _, b := range U3(v, l) {
+		for _, b := range CheckCompleteList(v, l) {
 			got = append(got, b.Offset)
 		}
 		require.Equal(t, want, got, "log %s, aborted transactions %s", l, FormatAbortedTxns(list))
@@ -163,7 +163,7 @@ func TestAbortedRulesAreSubquadratic(t *testing.T) {
 		begin := time.Now()
 		for _, list := range [][]AbortedTxn{right, wrong, nil} {
 			v := &FetchObservation{Isolation: ReadCommitted, AbortedTxns: list, Batches: l.Batches}
-			for _, rule := range []func(*FetchObservation, *Log) []Violation{U3, U4, withoutLog(U5), U13} {
+			for _, rule := range []func(*FetchObservation, *Log) []Violation{CheckCompleteList, CheckCorrectList, withoutLog(CheckUniqueEntries), CheckJavaClientResult} {
 				rule(v, l)
 			}
 		}

@@ -8,19 +8,19 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// U7 checks that the batches are well formed and in offset order.
-func U7(v *FetchObservation) []Violation {
+// CheckValidBatches checks that the batches are well formed and in offset order.
+func CheckValidBatches(v *FetchObservation) []Violation {
 	return U7With(v, func(b *Batch) error {
 		_, err := b.Records()
 		return err
 	})
 }
 
-// U7With is like [U7] but leaves the records of each batch to checkRecords.
+// U7With is like [CheckValidBatches] but leaves the records of each batch to checkRecords.
 func U7With(v *FetchObservation, checkRecords func(*Batch) error) []Violation {
 	violation := func(offset int64, expected, observed string) []Violation {
 		return []Violation{{
-			Invariant: "U7", Severity: Failure, Offset: offset,
+			Invariant: RuleValidBatches, Severity: Failure, Offset: offset,
 			Requirement: "batches are well formed, are in offset order without overlap, and end at or after the fetch offset",
 			Consequence: "clients may fail on the batch, read duplicates or skip records",
 			Expected:    expected, Observed: observed,
@@ -48,8 +48,8 @@ func U7With(v *FetchObservation, checkRecords func(*Batch) error) []Violation {
 	return nil
 }
 
-// U8 checks the format of control batches.
-func U8(v *FetchObservation) []Violation {
+// CheckValidMarkers checks the format of control batches.
+func CheckValidMarkers(v *FetchObservation) []Violation {
 	var out []Violation
 	for i := range v.Batches {
 		b := &v.Batches[i]
@@ -58,7 +58,7 @@ func U8(v *FetchObservation) []Violation {
 		}
 		if reason, severity := validateMarker(b); reason != "" {
 			out = append(out, Violation{
-				Invariant: "U8", Severity: severity, Offset: b.Base,
+				Invariant: RuleValidMarkers, Severity: severity, Offset: b.Base,
 				Requirement: "a control batch has the attributes, single record, key and value that KIP-98 specifies",
 				Consequence: "clients that read these fields may fail or misinterpret the marker",
 				Expected:    "transactional and control bits, one record, key version 0 with type 0 or 1, a 6-byte value, base sequence -1, a producer ID",
@@ -91,8 +91,8 @@ func validateMarker(b *Batch) (reason string, severity Severity) {
 	return "", Info
 }
 
-// U11 checks that every batch in the response matches the log.
-func U11(v *FetchObservation, l *Log) []Violation {
+// CheckImmutableRecords checks that every batch in the response matches the log.
+func CheckImmutableRecords(v *FetchObservation, l *Log) []Violation {
 	for i := range v.Batches {
 		b := &v.Batches[i]
 		if b.Base < l.Start || b.Last >= l.End {
@@ -103,7 +103,7 @@ func U11(v *FetchObservation, l *Log) []Violation {
 			continue
 		}
 		return []Violation{{
-			Invariant: "U11", Severity: severity, Offset: b.Base,
+			Invariant: RuleImmutableRecords, Severity: severity, Offset: b.Base,
 			Requirement: "records below the high watermark never change",
 			Consequence: "two reads of the same offset may return different records",
 			Expected:    fmt.Sprintf("the same batch at offset %d as at read_uncommitted", b.Base),
@@ -157,16 +157,16 @@ func sameRecord(a, b Record) bool {
 // sameBytes distinguishes null from empty, because a null value is a tombstone.
 func sameBytes(a, b []byte) bool { return bytes.Equal(a, b) && (a == nil) == (b == nil) }
 
-// U9 checks that no marker has a lower producer epoch than the transaction it
+// CheckMarkerEpoch checks that no marker has a lower producer epoch than the transaction it
 // ends.
-func U9(l *Log) []Violation {
+func CheckMarkerEpoch(l *Log) []Violation {
 	var out []Violation
 	for _, txn := range l.Transactions {
 		if txn.Marker < 0 || txn.MarkerEpoch >= txn.Epoch {
 			continue
 		}
 		out = append(out, Violation{
-			Invariant: "U9", Severity: Failure, Offset: txn.Marker,
+			Invariant: RuleMarkerEpoch, Severity: Failure, Offset: txn.Marker,
 			Requirement: "a marker's producer epoch is at least that of the transaction it ends",
 			Consequence: "a delayed marker may end a newer transaction, which loses committed data or exposes aborted data",
 			Expected:    fmt.Sprintf("epoch >= %d for pid %d", txn.Epoch, txn.ProducerID),

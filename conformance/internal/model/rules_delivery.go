@@ -6,9 +6,9 @@ import (
 	"slices"
 )
 
-// U13 filters the response as the Java consumer would and compares the result
+// CheckJavaClientResult filters the response as the Java consumer would and compares the result
 // with the committed records in the log.
-func U13(v *FetchObservation, l *Log) []Violation {
+func CheckJavaClientResult(v *FetchObservation, l *Log) []Violation {
 	if v.Isolation != ReadCommitted || len(v.Batches) == 0 || v.ParseErr != nil || v.FetchOffset < l.Start {
 		return nil
 	}
@@ -24,7 +24,7 @@ func U13(v *FetchObservation, l *Log) []Violation {
 	}
 	extra, lost := Difference(got, want)
 	b := Violation{
-		Invariant: "U13", Severity: Failure, Offset: firstOf(extra, lost),
+		Invariant: RuleJavaClientResult, Severity: Failure, Offset: firstOf(extra, lost),
 		Requirement: "a client that filters by abortedTransactions delivers exactly the committed records",
 		Consequence: "clients deliver aborted records or lose committed records",
 		Expected:    fmt.Sprintf("fetch at %d: offsets %s", v.FetchOffset, FormatOffsets(want)),
@@ -124,7 +124,7 @@ func Delivered(list []AbortedTxn, batches []Batch) []bool {
 // DeliveredByQueue is like [Delivered] for kgo and librdkafka. They queue each
 // producer's entries, compare the first with a batch's base offset, and remove one
 // per abort marker. The two filters agree on a correct list. Exact duplicates, which
-// [U5] reports, count once.
+// [CheckUniqueEntries] reports, count once.
 func DeliveredByQueue(list []AbortedTxn, batches []Batch) []bool {
 	queues := map[int64][]int64{}
 	for _, e := range list {

@@ -4,10 +4,10 @@ import (
 	"fmt"
 )
 
-// U1 checks that log start offset <= LSO <= high watermark on a quiescent
+// CheckOrderedBounds checks that log start offset <= LSO <= high watermark on a quiescent
 // partition. It only warns of the two omissions that cost no client a record: the log
 // start offset, and the end offsets at the log's end.
-func U1(v *FetchObservation) []Violation {
+func CheckOrderedBounds(v *FetchObservation) []Violation {
 	if !v.Quiescent {
 		return nil
 	}
@@ -19,7 +19,7 @@ func U1(v *FetchObservation) []Violation {
 	observed := fmt.Sprintf("start %d, LSO %d, HW %d", start, lso, high)
 	omitted := func(where string) []Violation {
 		return []Violation{{
-			Invariant: "U1", Severity: Warning, Offset: -1,
+			Invariant: RuleOrderedBounds, Severity: Warning, Offset: -1,
 			Requirement: "a Fetch response has the log start offset, and has the end offsets at the log's end too, instead of -1",
 			Consequence: "no client loses a record, but clients need ListOffsets for lag and end offsets",
 			Expected:    "no offset of -1",
@@ -37,7 +37,7 @@ func U1(v *FetchObservation) []Violation {
 		return nil
 	}
 	return []Violation{{
-		Invariant: "U1", Severity: Failure, Offset: lso,
+		Invariant: RuleOrderedBounds, Severity: Failure, Offset: lso,
 		Requirement: "log start offset <= last stable offset <= high watermark, and both end offsets are reported below the log's end",
 		Consequence: "clients may compute wrong lag and end offsets, and consumers may wait forever",
 		Expected:    "start <= LSO <= HW",
@@ -45,9 +45,9 @@ func U1(v *FetchObservation) []Violation {
 	}}
 }
 
-// U2 checks that a quiescent partition returns no batch at or above the LSO, or
+// CheckEndOffset checks that a quiescent partition returns no batch at or above the LSO, or
 // the high watermark at read_uncommitted.
-func U2(v *FetchObservation) []Violation {
+func CheckEndOffset(v *FetchObservation) []Violation {
 	if !v.Quiescent {
 		return nil
 	}
@@ -59,7 +59,7 @@ func U2(v *FetchObservation) []Violation {
 	for i := range v.Batches {
 		if b := &v.Batches[i]; b.Last >= limit {
 			return []Violation{{
-				Invariant: "U2", Severity: Failure, Offset: b.Base,
+				Invariant: RuleEndOffset, Severity: Failure, Offset: b.Base,
 				Requirement: "a response contains no batch at or above the last stable offset (the high watermark at read_uncommitted)",
 				Consequence: "read_committed consumers may receive records of transactions that can still abort",
 				Expected:    fmt.Sprintf("last offset of every batch < %s %d", name, limit),
@@ -70,9 +70,9 @@ func U2(v *FetchObservation) []Violation {
 	return nil
 }
 
-// U2b checks that neither the LSO nor the returned batches pass the first offset
+// CheckOpenTransactions checks that neither the LSO nor the returned batches pass the first offset
 // of an open transaction. Unlike U2, it also applies under load.
-func U2b(v *FetchObservation) []Violation {
+func CheckOpenTransactions(v *FetchObservation) []Violation {
 	if v.Isolation != ReadCommitted {
 		return nil
 	}
@@ -82,7 +82,7 @@ func U2b(v *FetchObservation) []Violation {
 			continue
 		}
 		violation := Violation{
-			Invariant: "U2b", Severity: Failure, Offset: open.First,
+			Invariant: RuleOpenTransactions, Severity: Failure, Offset: open.First,
 			Requirement: "while a transaction is open, nothing at or above its first offset is stable",
 			Consequence: "read_committed consumers may receive records of a transaction that can still abort",
 			Expected: fmt.Sprintf("LSO <= %d and no batch at or above that offset (pid %d opened a transaction there before the request)",
@@ -108,13 +108,13 @@ type EndOffsets struct {
 	HighWatermark, LastStableOffset    int64 // from Fetch
 }
 
-// U12 checks that ListOffsets and Fetch report the same end offsets.
-func U12(e EndOffsets) []Violation {
+// CheckConsistentEndOffsets checks that ListOffsets and Fetch report the same end offsets.
+func CheckConsistentEndOffsets(e EndOffsets) []Violation {
 	if e.LatestUncommitted == e.HighWatermark && e.LatestCommitted == e.LastStableOffset {
 		return nil
 	}
 	return []Violation{{
-		Invariant: "U12", Severity: Failure, Offset: e.LatestCommitted,
+		Invariant: RuleConsistentEndOffsets, Severity: Failure, Offset: e.LatestCommitted,
 		Requirement: "the latest offset from ListOffsets is the last stable offset at read_committed and the high watermark at read_uncommitted",
 		Consequence: "end offsets and lag are wrong, and a consumer that reads to the end may wait forever or stop early",
 		Expected:    fmt.Sprintf("latest %d at read_committed, %d at read_uncommitted", e.LastStableOffset, e.HighWatermark),

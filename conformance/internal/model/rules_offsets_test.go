@@ -61,6 +61,6 @@ func TestListOffsetsMatchesFetch(t *testing.T) {
 		{"LSO at both isolation levels", model.EndOffsets{LatestUncommitted: 3, LatestCommitted: 3, HighWatermark: 5, LastStableOffset: 3}, []string{"U12"}},
 		{"no offset at read_committed", model.EndOffsets{LatestUncommitted: 5, LatestCommitted: -1, HighWatermark: 5, LastStableOffset: 5}, []string{"U12"}},
 	} {
-		t.Run(c.name, func(t *testing.T) { require.Equal(t, c.want, names(model.U12(c.ends))) })
+		t.Run(c.name, func(t *testing.T) { require.Equal(t, c.want, names(model.CheckConsistentEndOffsets(c.ends))) })
 	}
 }

@@ -67,7 +67,7 @@ func checkInvariants(t *testing.T, c *clientcase.Case, r *clientcase.Recording) 
 // that the earlier phase is a prefix of it. U12 needs ListOffsets: [stager.snapshot] checks it.
 func applyRules(phases []phase) []model.Violation {
 	final := phases[len(phases)-1].log
-	violations := model.U9(final)
+	violations := model.CheckMarkerEpoch(final)
 	var history model.MonotonicityChecker
 	for _, p := range phases {
 		for _, v := range slices.Concat(p.fetches[:]...) {

@@ -84,7 +84,7 @@ func omissionsMatchTheModel(t *testing.T, s subject) {
 			size += len(p.Batches[base])
 			for _, limit := range []int{size, size + 1} {
 				limited := p.Limit(unlimited, limit)
-				violations := model.U3(p.observe(t, model.ReadCommitted, int64(offset), limited), p.log)
+				violations := model.CheckCompleteList(p.observe(t, model.ReadCommitted, int64(offset), limited), p.log)
 				require.Equal(t, len(violations) > 0, limited.Omits(unlimited), "%d bytes at offset %d", limit, offset)
 			}
 		}

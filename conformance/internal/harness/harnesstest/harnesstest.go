@@ -121,7 +121,7 @@ func RunOnce(t *testing.T, version harness.TxnVersion, body func(*harness.T)) (r
 		require.NoError(t, err)
 		defer r.Close()
 		s := &harness.Case{ID: "Z-00", Class: harness.Must, Run: func(t *harness.T) {
-			t.Precondition(true, "")
+			t.PreconditionMet()
 			body(t)
 		}}
 		result = r.RunAttempt(t.Context(), s, version, 1)

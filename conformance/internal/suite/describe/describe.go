@@ -93,7 +93,7 @@ func checkDescribeTransactions(t *harness.T) {
 		for _, p := range ps[:3] {
 			w.Write(p, 1)
 		}
-		t.Precondition(true, "")
+		t.PreconditionMet()
 		wantOngoing(w, ps[:3])
 		w.Finish(commit)
 		wantEnded(w, ps[0], commit)
@@ -217,7 +217,7 @@ func checkListTransactions(t *harness.T) {
 	ended.Write(p, 1)
 	ended.Commit()
 	open.Write(p, 1)
-	t.Precondition(true, "")
+	t.PreconditionMet()
 	list := func(filterDesc string, f transactionFilter, want ...*harness.Producer) {
 		wantInTransactionList(t, p, filterDesc, listTransactions(t, f), want...)
 	}

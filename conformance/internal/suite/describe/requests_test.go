@@ -16,7 +16,7 @@ func TestListTransactionsExcludesEarlierAttempts(t *testing.T) {
 	t.Parallel()
 	first := true
 	s := harnesstest.NewCase(func(tr *harness.T) {
-		tr.Precondition(true, "")
+		tr.PreconditionMet()
 		w := tr.NewProducer()
 		names := listTransactions(tr, transactionFilter{})
 		tr.ExpectAs(harness.Must, len(names) == 1 && names[w.TransactionalID] != "", noPartition, -1, w.TransactionalID+" only", "others")

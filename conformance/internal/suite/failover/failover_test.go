@@ -71,7 +71,7 @@ func TestSlowFollowerIsInconclusive(t *testing.T) {
 			r, _ := harnesstest.RunWithFault(t, fault, func(c *harness.Options) { c.AssertionsOnly = true }, harnesstest.NewCase(func(t *harness.T) {
 				p := t.NewPartition()
 				t.WriteNonTransactional(p, 3)
-				t.Precondition(true, "")
+				t.PreconditionMet()
 				waitFollowerLSO(t, p, harness.FetchSpec{Isolation: model.ReadCommitted, Broker: t.Leader(p) + 1}, 3)
 			}))
 			require.Equal(t, test.want, r.Outcome, "%s\n%s", r.Reason, harnesstest.FormatFindings(r))

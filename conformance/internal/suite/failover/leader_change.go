@@ -112,7 +112,7 @@ const smallFetchBytes = 2 << 10
 // wantSameRecords asserts that the records in the responses match l.
 func wantSameRecords(t *harness.T, l *model.Log, responses []harness.FetchResult) {
 	for _, a := range responses {
-		for _, b := range model.U11(a.FetchObservation, l) {
+		for _, b := range model.CheckImmutableRecords(a.FetchObservation, l) {
 			if b.Severity == model.Failure {
 				t.Expect(false, l.Partition, b.Offset, fmt.Sprintf("%s on broker %d: %s", a.DescribeRequest(), a.Broker, b.Expected), b.Observed)
 				return

@@ -124,13 +124,13 @@ func independentIDs(t *harness.T) {
 	t.WaitMarker(p, a.ID, 1)
 	r := b.TryWrite(p, 1)
 	if !t.WantAccepted(p, "Produce for another transactional ID", r, harness.FencedProduceErrors) {
-		t.Precondition(true, "")
+		t.PreconditionMet()
 		return
 	}
 	written := b.Identity()
 	end := b.TryEndTxn(true)
 	if !t.WantAccepted(p, "EndTxn for another transactional ID", end, harness.FencedEndTxnErrors) {
-		t.Precondition(true, "")
+		t.PreconditionMet()
 		return
 	}
 	t.WaitMarker(p, written.ID, 1)

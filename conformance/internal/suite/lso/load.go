@@ -123,7 +123,7 @@ func (l *load) checkFetch(isolation int8, offset int64) {
 	if len(violations) > 0 && !l.t.SameLeaderEpoch(before, a.FetchObservation) {
 		violations = nil // left to the final invariant check of all responses
 	}
-	violations = append(violations, model.U2b(a.FetchObservation)...)
+	violations = append(violations, model.CheckOpenTransactions(a.FetchObservation)...)
 	for _, b := range violations {
 		l.t.Expect(false, l.p, b.Offset, b.Expected, b.Observed)
 		l.stopped.Store(true)

@@ -171,7 +171,7 @@ func bytesOf(batches []model.Batch) (n int) {
 func retryUntilWoken(t *harness.T, attempt func(*harness.T) (waited bool)) {
 	for range waitTries {
 		if attempt(t) {
-			t.Precondition(true, "")
+			t.PreconditionMet()
 			return
 		}
 	}

@@ -157,7 +157,7 @@ func advanceAfterEnd(t *harness.T) {
 		w.EndTxn(commit)
 		took := t.Stopwatch()
 		if !t.TryWaitStable(p) {
-			t.Precondition(true, "")
+			t.PreconditionMet()
 			t.Expect(false, p, t.LSO(p), "the last stable offset at the high watermark",
 				fmt.Sprintf("LSO below the high watermark %v after the EndTxn response, with %d markers for the transaction in the log", t.Scale(harness.SettleTimeout), t.CountMarkers(p, id)-before))
 			return

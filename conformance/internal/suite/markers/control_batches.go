@@ -109,7 +109,7 @@ func markerOffsets(t *harness.T) {
 			t.Inconclusivef("a transaction is still open in %s after EndTxn", p)
 		}
 		if t.CountMarkers(p, id) == before {
-			t.Precondition(true, "")
+			t.PreconditionMet()
 			t.ExpectAs(harness.Should, false, p, -1, "a marker in the log", "the transaction ended without a marker")
 			return
 		}

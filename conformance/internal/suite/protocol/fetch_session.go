@@ -30,7 +30,7 @@ func incrementalSession(t *harness.T) {
 		t.Notef("the broker did not create a fetch session")
 		t.Skip(harness.ReasonAbsent, "the broker did not create a fetch session")
 	}
-	t.Precondition(true, "") // a session exists; the rest of the precondition is checked below
+	t.PreconditionMet() // a session exists; the rest of the precondition is checked below
 	for round := range sessionRounds {
 		w.Write(busy, 1+round%3)
 		if round%2 == 0 {

@@ -81,7 +81,7 @@ func boundaryOffsets(t *harness.T) {
 		ok = wantNoData(t, t.FetchCommitted(p, offset)) && ok
 	}
 	if !ok {
-		t.Precondition(true, "") // the transaction is open; skip the slow remaining checks
+		t.PreconditionMet() // the transaction is open; skip the slow remaining checks
 		return
 	}
 	wantOutOfRange(t, t.FetchCommitted(p, end+1))

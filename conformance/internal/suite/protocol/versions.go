@@ -75,7 +75,7 @@ var newAPIVersions = []int16{5, 4}
 func versionFallback(t *harness.T) {
 	f := t.Features()
 	t.Controller() // loads the broker addresses
-	t.Precondition(true, "")
+	t.PreconditionMet()
 	t.Notef("the brokers respond to ApiVersions v%d", f.Versions.RequestVersion)
 	for _, version := range newAPIVersions {
 		err := t.Client.TryAPIVersions(t.Context(), f.Brokers[0], f.ClusterID, version)

@@ -128,7 +128,7 @@ func (x *randomRun) checkRecords(i int, a harness.FetchResult) {
 // and against the transactions that were open throughout the fetch.
 func (x *randomRun) checkLSO(i int, a harness.FetchResult, bounds *model.MonotonicityChecker) {
 	violations, _ := bounds.Check(a.FetchObservation)
-	violations = append(violations, model.U2b(a.FetchObservation)...)
+	violations = append(violations, model.CheckOpenTransactions(a.FetchObservation)...)
 	for _, b := range violations {
 		x.check.Report(history.Anomaly{
 			Kind: history.InvalidLSO, Reader: fetchReader, Partition: i, Offset: b.Offset, Expected: b.Expected, Observed: b.Observed,

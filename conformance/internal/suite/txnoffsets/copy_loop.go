@@ -96,7 +96,7 @@ func readProcessWrite(t *harness.T) {
 // conclusive.
 func (c *copyJob) checkPrecondition(workers []*copier) {
 	if slices.ContainsFunc(workers, func(k *copier) bool { return k.wrongOffsets > 0 }) {
-		c.t.Precondition(true, "")
+		c.t.PreconditionMet()
 		return
 	}
 	for what, n := range map[string]int32{"committed": c.commits.Load(), "aborted": c.aborts.Load(), "left open by a crash": c.crashes.Load()} {

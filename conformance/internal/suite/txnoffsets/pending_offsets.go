@@ -84,7 +84,7 @@ func pendingWithTimeout(t *harness.T, timeout time.Duration) *pendingCommit {
 		}
 		seen := o.g.Offset(o.p, true)
 		if seen.Unstable() {
-			t.Precondition(true, "")
+			t.PreconditionMet()
 			return o
 		}
 		if time.Since(o.TxnStart) < o.TxnTimeout {
@@ -197,7 +197,7 @@ func staleMembers(t *harness.T) {
 	if !valid.OK() {
 		valid.Stop(t, "TxnOffsetCommit from a member of "+g.Name)
 	}
-	t.Precondition(true, "")
+	t.PreconditionMet()
 	wantRejected := func(what string, by *harness.Member) {
 		t.WantRejected(p, "TxnOffsetCommit from "+what, w.TryCommitOffset(g, p, pendingOffset+1, by), staleMemberErrors)
 	}

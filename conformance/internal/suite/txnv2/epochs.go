@@ -45,7 +45,7 @@ func epochBump(t *harness.T) {
 		commit := i%2 == 0
 		r := w.TryWrite(p, 1)
 		if !t.WantAccepted(p, fmt.Sprintf("Produce with %s from the previous EndTxn response", before), r, harness.FencedProduceErrors) {
-			t.Precondition(true, "")
+			t.PreconditionMet()
 			return
 		}
 		if commit {
@@ -53,7 +53,7 @@ func epochBump(t *harness.T) {
 		}
 		end := w.TryEndTxn(commit)
 		if !t.WantAccepted(p, "EndTxn for "+before.String(), end, harness.FencedEndTxnErrors) || !wantBump(w, p, before, end) {
-			t.Precondition(true, "")
+			t.PreconditionMet()
 			return
 		}
 		t.WaitMarker(p, before.ID, markersBefore+1)
@@ -87,7 +87,7 @@ func implicitAdd(t *harness.T) {
 		for _, p := range inside {
 			r := w.TryWrite(p, 1)
 			if !t.WantAccepted(p, "Produce v12 without AddPartitionsToTxn", r, harness.PartitionNotAddedErrors) {
-				t.Precondition(true, "")
+				t.PreconditionMet()
 				return
 			}
 			bases[p] = append(bases[p], r.BaseOffset)
@@ -97,7 +97,7 @@ func implicitAdd(t *harness.T) {
 			held = t.WantEventualLSO(p, bases[p][len(bases[p])-1]) && held
 		}
 		if !held {
-			t.Precondition(true, "")
+			t.PreconditionMet()
 			return
 		}
 		w.Finish(commit)
@@ -146,14 +146,14 @@ func emptyEnd(w *harness.Producer, p model.Partition, commit bool, which string)
 	what := fmt.Sprintf("EndTxn (commit %v) for an empty transaction %s", commit, which)
 	switch {
 	case r.OK():
-		t.Precondition(true, "")
+		t.PreconditionMet()
 		wantBump(w, p, before, r)
 		return true
 	case commit && r.HasError([]*kerr.Error{kerr.InvalidTxnState}):
 		t.Notef("%s: %s", what, r)
 		return true
 	case r.HasError(harness.FencedEndTxnErrors):
-		t.Precondition(true, "")
+		t.PreconditionMet()
 		return t.Expect(false, p, -1, what+": NONE", r.String())
 	}
 	r.Stop(t, what)
@@ -200,7 +200,7 @@ func exhaustEpochs(t *harness.T) {
 	w := t.NewProducer()
 	for old := w.Identity(); w.ID == old.ID && w.Epoch < lastEpoch-epochsLeft; old = w.Identity() {
 		if !wantInitBump(w, p, old) {
-			t.Precondition(true, "")
+			t.PreconditionMet()
 			return
 		}
 	}
@@ -209,7 +209,7 @@ func exhaustEpochs(t *harness.T) {
 	for range 2 * epochsLeft {
 		base, ok := commitAndBump(w, p)
 		if !ok {
-			t.Precondition(true, "")
+			t.PreconditionMet()
 			return
 		}
 		offsets = append(offsets, base)

@@ -38,7 +38,7 @@ func wantUnregisteredRejected(w *harness.Producer, p model.Partition, when strin
 	if !r.OK() {
 		return t.WantRejected(p, what, r, harness.PartitionNotAddedErrors) && t.WantLogEnd(p, high, "a rejected write")
 	}
-	t.Precondition(true, "")
+	t.PreconditionMet()
 	observed := "accepted as part of the transaction"
 	switch {
 	case abortReaches(w, p):
@@ -87,13 +87,13 @@ func lateProduce(t *harness.T) {
 	high := t.HighWatermark(p)
 	r := w.TrySend(p, late)
 	if r.OK() {
-		t.Precondition(true, "")
+		t.PreconditionMet()
 		t.Expect(false, p, r.BaseOffset, "Produce for a completed transaction: rejected", "accepted")
 		wantLateEnded(w, p, r)
 		return
 	}
 	if !t.WantRejected(p, "Produce for a completed transaction", r, harness.FencedProduceErrors) || !t.WantLogEnd(p, high, "a late batch") {
-		t.Precondition(true, "")
+		t.PreconditionMet()
 		return
 	}
 	next := w.Write(p, 1)

@@ -55,7 +55,7 @@ func mixedClients(t *harness.T) {
 		old.Commit()
 		successor, ok := fenceWithOtherVersion(old, ps)
 		if !ok {
-			t.Precondition(true, "")
+			t.PreconditionMet()
 			return
 		}
 		old = successor
