@@ -2,6 +2,7 @@ package kgoopt
 
 import (
 	"context"
+	"runtime"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -40,4 +41,11 @@ func TestOtherFormsAreErrors(t *testing.T) {
 		require.ErrorContains(t, err, want)
 		require.ErrorContains(t, err, kgovalue.TestedVersion)
 	}
+}
+
+// It changes a package variable, so it must not run in parallel.
+func TestMissingContextKeyNamesGo(t *testing.T) {
+	defer func(key *string) { preCommitKey = key }(preCommitKey)
+	preCommitKey = keyOf(context.Background())
+	require.ErrorContains(t, checkPreCommits(kgo.PreCommitFnContext, kgo.PreTxnCommitFnContext), runtime.Version())
 }

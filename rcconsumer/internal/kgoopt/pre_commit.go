@@ -38,7 +38,7 @@ func PreTxnCommitFnOf(ctx context.Context) PreTxnCommitFn {
 	return fn
 }
 
-// keyOf returns the key of a context with one value, or nil.
+// keyOf returns the key of a context with one value, or nil. No API lists a context's keys, so it reads private fields of Go's type.
 func keyOf(probe context.Context) *string {
 	fields := reflect.Indirect(reflect.ValueOf(probe))
 	for i := 0; fields.Kind() == reflect.Struct && i < fields.NumField(); i++ {
