@@ -103,8 +103,8 @@ func TestBusyHandlerCausesAboutAsManyFetchesAsWithKgo(t *testing.T) {
 				kgos = stream.tail(newKgoBacklog(env, shape, kgo.DisableFetchSessions()), records, test.perPoll, test.handler)
 			})
 			// A burst, 25 a second while a getter may follow the first records, and then two a second.
-			surplus := test.brokers * (8 + int(25*test.handler.Seconds()) + int(2*ours.took.Seconds()))
-			require.LessOrEqual(t, ours.fetches, kgos.fetches*5/4+surplus)
+			premature := test.brokers * (8 + int(25*test.handler.Seconds()) + int(2*ours.took.Seconds()))
+			require.LessOrEqual(t, ours.fetches, kgos.fetches*5/4+premature)
 			require.LessOrEqual(t, ours.took, kgos.took+test.handler+test.roundTrip)
 		})
 	}

@@ -129,7 +129,7 @@ func TestPrefetchGrowsOnlyForAFastApplicationNearItsBroker(t *testing.T) {
 				}
 				require.Equal(t, test.want, largest)
 				env.Sleep(time.Second)
-				require.False(t, testhook.HoldsRanges(c), "an idle consumer has no loan")
+				require.False(t, testhook.HoldsRanges(c), "an idle consumer has no extra prefetch")
 			})
 		})
 	}
