@@ -80,12 +80,13 @@ func (c *Consumer) needsWholePoll() bool {
 func (q *pollQueue) onlyMidChunk() (p *partition.State, live bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	p, live = q.midChunk, q.visits.HasLive()
-	if live && !q.liveTurn.lasts() { // the live records would wait for the end of the batch
-		return nil, false
-	}
-	if live {
+	switch {
+	case !q.visits.HasLive():
+		p = q.midChunk
+	case q.liveTurn.lasts():
 		p = q.liveTurn.p
+	default: // the live records would wait for the end of the batch
+		return nil, false
 	}
 
 	// Only a whole poll makes the records of other partitions eligible for auto-commit, and returns errors.
@@ -93,7 +94,7 @@ func (q *pollQueue) onlyMidChunk() (p *partition.State, live bool) {
 	if othersProcessing || len(q.injected)+len(q.groupErrs)+len(q.due.partitions) > 0 {
 		return nil, false
 	}
-	return p, live
+	return p, q.visits.HasLive()
 }
 
 // continued records a poll that has returned records of one partition, and has left it inside its chunk.

@@ -119,7 +119,8 @@ func (p *pipeline) requireEachOutputOnce(inputs map[recordID]string) {
 // offsetsOfInputsAndOutputs returns the inputs' offsets by partition: in their own order, and in that of their outputs.
 func (p *pipeline) offsetsOfInputsAndOutputs(inputs map[recordID]string) (want, got map[int32][]int64) {
 	byOffset := func(a, b recordID) int { return cmp.Compare(a.offset, b.offset) }
-	want, got = map[int32][]int64{}, map[int32][]int64{}
+	want = map[int32][]int64{}
+	got = map[int32][]int64{}
 	for _, id := range slices.SortedFunc(maps.Keys(inputs), byOffset) {
 		want[id.partition] = append(want[id.partition], id.offset)
 	}

@@ -30,7 +30,10 @@ func DistantEnd(megabytes int64, want Fate) (log batchtest.Log) {
 }
 
 // The options that change the wait for markers.
-var RequireMarkers, TrustList = rcconsumer.RequireMarkers(), rcconsumer.TrustAbortedList()
+var (
+	RequireMarkers = rcconsumer.RequireMarkers()
+	TrustList      = rcconsumer.TrustAbortedList()
+)
 
 // RecordOf returns a batch with one record of a producer's transaction.
 func RecordOf(offset, producer int64) batchtest.Batch {
