@@ -135,7 +135,7 @@ func (r *Reader) position() rcconsumer.Position {
 
 // Offset returns the offset after the last message, or the one that was set, initially
 // kafka.FirstOffset. Once only markers and aborted records remain, it returns the offset after
-// them, so a loop may read until it reaches the end of the log. It returns -1 in a group.
+// them. It returns -1 in a group.
 //
 // To find that out, it starts to fetch, and waits for a response that is due, for up to 10 seconds.
 // It waits at most 100 ms if requests fail, and not at all while a FetchMessage is in progress.

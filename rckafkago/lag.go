@@ -18,7 +18,10 @@ var errUndecided = errors.New("the next message is not known")
 
 // Lag returns the number of offsets from the next message to the last stable offset in the
 // response of the last one. It is 0 before the first message and once only markers and aborted
-// records remain, so a loop may read until it is 0. It is -1 in a group.
+// records remain. It is -1 in a group.
+//
+// A loop that reads until it is 0 lacks the committed records behind an open transaction. To load a
+// topic, use [rcconsumer.Consumer.RecordsToEnd] on a consumer of your own.
 //
 // If the last message ends its response below that offset, Lag waits until it finds the next one
 // or the end. It returns an upper bound instead if a FetchMessage is in progress or would return

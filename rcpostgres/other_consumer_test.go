@@ -13,7 +13,7 @@ import (
 	"example.com/readcommitted/internal/testkit/servicetest"
 )
 
-// commitAsOther commits like another consumer, or like a sink of an earlier release. It waits until the group is empty.
+// commitAsOther commits like another consumer, or like a sink whose commits have no tag. It waits until the group is empty.
 func (b *bank) commitAsOther(partition int32, at int64) {
 	b.commit(kadm.Offset{Topic: b.topic, Partition: partition, At: at, LeaderEpoch: -1, Metadata: "kgo-1234"})
 }

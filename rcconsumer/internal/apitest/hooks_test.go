@@ -84,7 +84,7 @@ func TestWithHooksRejectsNonHook(t *testing.T) {
 		{notAHook{}}, {consumerHook{}, notAHook{}}, {kgoOnlyHook{}, notAHook{}}, {[]rcconsumer.Hook{kgoOnlyHook{}, notAHook{}}},
 	} {
 		_, err := rcconsumer.New(rcconsumer.WithHooks(hooks...))
-		require.ErrorContains(t, err, "WithHooks: rcconsumer_test.notAHook implements no hook")
+		require.ErrorContains(t, err, "WithHooks: apitest.notAHook implements no hook")
 	}
 	_, err := rcconsumer.New(rcconsumer.WithHooks(nil))
 	require.ErrorContains(t, err, "<nil> implements no hook")
