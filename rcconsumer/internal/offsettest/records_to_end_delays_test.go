@@ -107,11 +107,14 @@ func TestAbandonedLoadsPileUpNoGoroutines(t *testing.T) {
 		env.Stub(1)
 		env.Update(func() { env.HangListOffsets = map[int32]bool{1: true} })
 		c := env.Consumer(kgo.ConsumeTopics(rctest.Topic), rctest.Quiet())
-		before := runtime.NumGoroutine()
-		for range 500 {
-			_ = loadFor(t, c, 20*time.Millisecond)
+		goroutinesAfter := func(loads int) int {
+			for range loads {
+				_ = loadFor(t, c, 20*time.Millisecond)
+			}
+			return runtime.NumGoroutine()
 		}
-		require.Less(t, runtime.NumGoroutine()-before, 100)
+		atTheLimit := goroutinesAfter(200) // the limit on requests allows about 100 goroutines
+		require.Less(t, goroutinesAfter(300)-atTheLimit, 100)
 	})
 }
 
