@@ -143,7 +143,10 @@ func TestRealSecondTimeoutInARowIsAnError(t *testing.T) {
 			if c.TransactionVersion(t) < 2 {
 				t.Skip("the first timeout is an error below transaction.version 2")
 			}
-			e := rctest.NewETL(t, c, kgo.BlockRebalanceOnPoll(), kgo.TransactionTimeout(3*time.Second), kgo.HeartbeatInterval(200*time.Millisecond))
+			// Without idle commits, the transaction between the timeouts carries the start offset, which acknowledges no input.
+			e := rctest.NewETL(t, c, kgo.BlockRebalanceOnPoll(), kgo.TransactionTimeout(3*time.Second), kgo.HeartbeatInterval(200*time.Millisecond),
+				kgo.AutoCommitInterval(time.Hour))
+			defer e.AllowRebalance() // after a failure, Close would wait for it
 			timeOut := func(want error) {
 				require.NoError(t, e.Begin())
 				e.Poll(1)
