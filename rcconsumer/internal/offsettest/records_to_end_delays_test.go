@@ -10,7 +10,9 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"example.com/readcommitted/internal/testkit/batchtest"
 	"example.com/readcommitted/internal/testkit/kafkatest"
@@ -53,6 +55,33 @@ func TestPartitionsPastTheirEndsGiveWayToTheFirstLoad(t *testing.T) {
 		c.AddConsumeTopics(rctest.Topic)
 		require.Less(t, load(), 300)
 	})
+}
+
+// The first lookup of the start offset fails, so the end is known before it.
+func TestPausedPartitionIsJudgedOnceItsStartIsKnown(t *testing.T) {
+	for name, records := range map[string][]batchtest.Entry{"empty": nil, "with a record": {batchtest.Data(0, 0)}} {
+		t.Run(name, func(t *testing.T) {
+			rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
+				env.Stub(0, records...)
+				failed := false
+				env.Update(func() {
+					env.EditListOffsets = func(req *kmsg.ListOffsetsRequest, resp *kmsg.ListOffsetsResponse) {
+						if req.Topics[0].Partitions[0].Timestamp == -2 && !failed {
+							failed = true
+							resp.Topics[0].Partitions[0].ErrorCode = kerr.OffsetNotAvailable.Code
+						}
+					}
+				})
+				c := env.Consumer(kgo.ConsumeTopics(rctest.Topic), rctest.Quiet())
+				c.PauseFetchTopics(rctest.Topic)
+				if _, err := readToEnd(t, c, func(*kgo.Record) {}); records == nil {
+					require.NoError(t, err)
+				} else {
+					require.ErrorContains(t, err, "paused before its end")
+				}
+			})
+		})
+	}
 }
 
 // Partition 1 gets a record after it has given way for over 30 s, so that no request watches its end any more.
