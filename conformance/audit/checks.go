@@ -107,7 +107,7 @@ func (r *response) dropEmptied() {
 
 // checkForm applies the rules that need no log.
 func checkForm(r *response) []model.Violation {
-	corrupt := model.U7With(r.FetchObservation, func(b *model.Batch) error {
+	corrupt := model.CheckValidBatchesWith(r.FetchObservation, func(b *model.Batch) error {
 		if r.spec.isolation == model.ReadCommitted {
 			return nil // U11 compares these records with the decoded ones
 		}

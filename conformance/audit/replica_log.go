@@ -105,7 +105,7 @@ func (l *replicaLog) fill(ctx context.Context, end int64) error {
 	if err != nil {
 		return err
 	}
-	if r.end <= l.next || len(model.U7With(r.FetchObservation, func(*model.Batch) error { return nil })) > 0 {
+	if r.end <= l.next || len(model.CheckValidBatchesWith(r.FetchObservation, func(*model.Batch) error { return nil })) > 0 {
 		return errCorrupt
 	}
 	l.ahead.estimateBacklog(r, end)

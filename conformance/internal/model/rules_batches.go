@@ -10,14 +10,14 @@ import (
 
 // CheckValidBatches checks that the batches are well formed and in offset order.
 func CheckValidBatches(v *FetchObservation) []Violation {
-	return U7With(v, func(b *Batch) error {
+	return CheckValidBatchesWith(v, func(b *Batch) error {
 		_, err := b.Records()
 		return err
 	})
 }
 
-// U7With is like [CheckValidBatches] but leaves the records of each batch to checkRecords.
-func U7With(v *FetchObservation, checkRecords func(*Batch) error) []Violation {
+// CheckValidBatchesWith is like [CheckValidBatches] but leaves the records of each batch to checkRecords.
+func CheckValidBatchesWith(v *FetchObservation, checkRecords func(*Batch) error) []Violation {
 	violation := func(offset int64, expected, observed string) []Violation {
 		return []Violation{{
 			Invariant: RuleValidBatches, Severity: Failure, Offset: offset,
