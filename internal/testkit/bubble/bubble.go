@@ -15,7 +15,7 @@ import (
 // Test is like [synctest.Test]. Under the race detector, GOMAXPROCS is 1 while any call runs.
 func Test(t *testing.T, test func(*testing.T)) {
 	t.Helper()
-	if raceEnabled {
+	if RaceDetector {
 		threads.limit()
 		defer threads.release()
 	}

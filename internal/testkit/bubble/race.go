@@ -2,4 +2,5 @@
 
 package bubble
 
-const raceEnabled = true
+// RaceDetector is set if the tests are built with it.
+const RaceDetector = true

@@ -10,6 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"example.com/readcommitted/internal/testkit/batchtest"
+	"example.com/readcommitted/internal/testkit/bubble"
 	"example.com/readcommitted/internal/testkit/kgotest"
 	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
@@ -43,7 +44,7 @@ func allocationsPerFetch(t *testing.T, start func(*rctest.Env, ...kgo.Opt) rctes
 
 func TestAllocationsPerFetch(t *testing.T) {
 	kgotest.SkipUnlessTested(t)
-	if rctest.RaceDetector {
+	if bubble.RaceDetector {
 		t.Skip("the race detector empties pools at random")
 	}
 	objects, bytes := allocationsPerFetch(t, func(env *rctest.Env, opts ...kgo.Opt) rctest.Poller { return env.Consumer(opts...) })
