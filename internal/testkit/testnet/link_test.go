@@ -202,10 +202,12 @@ func TestLinkReadEndsAtDeadlineOrClose(t *testing.T) {
 			bubble.Test(t, func(t *testing.T) {
 				conn := connect(t, newLink(testnet.Shape{RoundTrip: time.Minute, Window: kB}))
 				const at = 90 * time.Second // while the window is full
-				time.AfterFunc(at, func() { assert.NoError(t, test.interrupt(conn)) })
+				interrupted := make(chan error, 1)
+				time.AfterFunc(at, func() { interrupted <- test.interrupt(conn) })
 				began := time.Now()
 				require.ErrorIs(t, download(conn, megabyte), test.want)
 				require.Equal(t, at, time.Since(began))
+				require.NoError(t, <-interrupted) // the read can end first, and the cleanup closes conn
 			})
 		})
 	}
