@@ -37,6 +37,7 @@ type brokerFaults struct {
 	deaf                  []net.Conn        // have lost a request or a response
 	quotas                map[string]*quota // by address
 	quotaRate             int               // bytes a second; 0 for none
+	uploadRate            int               // bytes a second on each connection; 0 for no limit
 	// requestThrottle is the throttle time of a quota on request time, which the client exceeds by far.
 	requestThrottle time.Duration
 }
@@ -162,6 +163,9 @@ type faultyConn struct {
 func (c *faultyConn) Write(request []byte) (int, error) {
 	if c.faults.drops(c) {
 		return len(request), nil
+	}
+	if rate := c.faults.uploadRate; rate > 0 {
+		time.Sleep(time.Duration(len(request)) * time.Second / time.Duration(rate))
 	}
 	c.sent <- sentRequest{kmsg.Key(binary.BigEndian.Uint16(request[4:])), int16(binary.BigEndian.Uint16(request[6:])), len(request)}
 	return c.Conn.Write(request)

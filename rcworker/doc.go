@@ -11,7 +11,7 @@
 // It reads at read_committed, through an [rcconsumer.Consumer]. The guarantees of package
 // [rcconsumer] apply, and so do their limits.
 //
-//   - A commit never passes an unfinished record, or one whose output is still in the buffer of [Worker.Consumer].
+//   - A commit never passes an unfinished record, or one whose output from [Produce] is still buffered.
 //   - At a rebalance or a stop, each partition is finished up to its last started record and committed,
 //     so the next owner repeats nothing. See [Config.DrainTimeout].
 //   - A crash, a lost partition or a failure repeats the records since the last commit.

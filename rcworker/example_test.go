@@ -49,3 +49,19 @@ func ExampleReplay() {
 		log.Fatalf("%d letters have failed again, and wait for the next replay", stats.DeadLettered)
 	}
 }
+
+// This handler writes a mail for each order. A unit test runs it without a broker.
+func ExampleProduce() {
+	render := func(r *kgo.Record) []byte { return fmt.Appendf(nil, "Thank you for order %s", r.Key) }
+	handle := func(ctx context.Context, r *kgo.Record) error {
+		return rcworker.Produce(ctx, &kgo.Record{Topic: "mail", Key: r.Key, Value: render(r)})
+	}
+
+	var outputs []*kgo.Record
+	ctx := rcworker.CaptureOutputs(context.Background(), func(r *kgo.Record) { outputs = append(outputs, r) })
+	if err := handle(ctx, &kgo.Record{Key: []byte("7")}); err != nil {
+		log.Fatal(err)
+	}
+	fmt.Printf("%s: %s\n", outputs[0].Topic, outputs[0].Value)
+	// Output: mail: Thank you for order 7
+}

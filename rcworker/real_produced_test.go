@@ -4,6 +4,7 @@ package rcworker_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"os/exec"
@@ -22,12 +23,13 @@ import (
 // withoutWaiting takes the place of a child's transactional ID. Its handler then produces the outputs itself.
 const withoutWaiting = "without-waiting"
 
-// produceTo returns a handler that leaves the outputs of transformTo in the buffer of *w.
-func produceTo(output string, w **rcworker.Worker) func(context.Context, *kgo.Record) error {
+// produceTo returns a handler that produces the outputs of transformTo, under a timeout.
+func produceTo(output string) func(context.Context, *kgo.Record) error {
 	return func(ctx context.Context, r *kgo.Record) error {
+		ctx, cancel := context.WithTimeout(ctx, time.Minute)
+		defer cancel()
 		outputs, err := transformTo(output)(ctx, r)
-		(*w).Consumer().Produce(ctx, outputs[0], nil)
-		return err
+		return errors.Join(err, rcworker.Produce(ctx, outputs...))
 	}
 }
 

@@ -43,7 +43,7 @@ const (
 func runChild() bool {
 	args := strings.Fields(os.Getenv(childEnv))
 	if len(args) == 0 {
-		return runReplayChild() || runTransformReplayChild()
+		return runReplayChild() || runTransformReplayChild() || runMailerChild()
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM)
 	defer stop()
@@ -67,9 +67,8 @@ func runChild() bool {
 			return handle(ctx, r)
 		}
 	}
-	var w *rcworker.Worker
 	if len(args) > 4 && args[4] == withoutWaiting {
-		cfg.Handle = produceTo(args[3], &w)
+		cfg.Handle = produceTo(args[3])
 	} else if len(args) > 4 {
 		cfg = rcworker.Config{Transform: transformTo(args[3]), Concurrency: 32}
 		opts = append(opts, kgo.TransactionalID(args[4]), kgo.TransactionTimeout(realTransactionTimeout))

@@ -96,7 +96,8 @@ func TestManualShowsThePictureOfTheDemo(t *testing.T) {
 
 func TestManualQuotesCodeThatIsTested(t *testing.T) {
 	t.Parallel()
-	sources := slices.Concat(goSources(t, "examples", true), goSources(t, "rcconsumer", true), goSources(t, "rckafkago", true), goSources(t, "rctable", true))
+	sources := slices.Concat(goSources(t, "examples", true), goSources(t, "rcconsumer", true), goSources(t, "rckafkago", true), goSources(t, "rctable", true),
+		goSources(t, "rcworker", true))
 	code := strings.ReplaceAll(strings.Join(sources, ""), "\t", "")
 	for _, guide := range []string{"brokers", "consumer", "exactly-once", "recipes", "switching", "table", "worker"} {
 		page := readManualPage(t, filepath.Join(repositoryRoot, "docs", guide+".md"))
