@@ -56,15 +56,19 @@ linters:
           files: ["${config-path}/{rckafkago,rcpostgres,rcprom}/**", "!$test"]
           allow:
             - example.com/readcommitted/internal/broker$
+            - example.com/readcommitted/internal/contexts$
             - example.com/readcommitted/internal/kgovalue$
+            - example.com/readcommitted/internal/recordcopy$
           deny:
             - pkg: example.com/readcommitted/internal/
-              desc: only internal/broker and internal/kgovalue stay compatible between releases
+              desc: only the allowed internal packages stay compatible between releases
         # The public API is enough to build a framework on the consumer.
         worker-uses-public-api:
           list-mode: lax
           files: ["${config-path}/{rctable,rcworker}/**", "!$test"]
           allow:
+            - example.com/readcommitted/internal/contexts$ # plumbing, like the next one
+            - example.com/readcommitted/internal/recordcopy$
             - example.com/readcommitted/internal/kgovalue$ # typed access to the public OptValue
             - example.com/readcommitted/internal/progress$ # the worker's own format, which rcc reads too
             - example.com/readcommitted/internal/produced$ # the consumer tells it how each record is produced

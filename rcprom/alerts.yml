@@ -95,11 +95,21 @@ groups:
           runbook: docs/runbook.md#kafkaabortedtransactionomitted
 
       - alert: KafkaConsumerUnhealthy
-        expr: rcconsumer_health_cause_age_seconds{cause!="blocked_by_transaction"} > 300
+        expr: rcconsumer_health_cause_age_seconds{cause!~"blocked_by_transaction|table_undecodable"} > 300
         labels: {severity: critical}
         annotations:
           summary: The consumer reports {{ $labels.cause }}.
           runbook: docs/runbook.md#kafkaconsumerunhealthy
+
+      # Only the lookups of those keys fail. If a handler needs one, KafkaHandlerStuck fires too.
+      - alert: KafkaTableUndecodable
+        expr: |
+          rcconsumer_health_cause_resources{cause="table_undecodable"}
+          and rcconsumer_health_cause_age_seconds{cause="table_undecodable"} > 300
+        labels: {severity: warning}
+        annotations:
+          summary: The table of {{ $labels.table }} cannot decode {{ $value }} keys. The log has an example.
+          runbook: docs/runbook.md#kafkatableundecodable
 
       # Choose a threshold above your slowest handler, including its retries.
       - alert: KafkaHandlerStuck

@@ -153,6 +153,23 @@ tests:
               runbook: docs/runbook.md#kafkaconsumerunhealthy
       - {alertname: KafkaConsumerUnhealthy, eval_time: 7m}
 
+  - name: keys that a table cannot decode have an alert of their own
+    interval: 1m
+    input_series:
+      - {series: 'rcconsumer_health_cause_age_seconds{cause="table_undecodable",table="prices"}', values: 0+60x6 stale}
+      - {series: 'rcconsumer_health_cause_resources{cause="table_undecodable",table="prices"}', values: 3x6 stale}
+    alert_rule_test:
+      - {alertname: KafkaTableUndecodable, eval_time: 5m}
+      - alertname: KafkaTableUndecodable
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: {severity: warning, cause: table_undecodable, table: prices}
+            exp_annotations:
+              summary: The table of prices cannot decode 3 keys. The log has an example.
+              runbook: docs/runbook.md#kafkatableundecodable
+      - {alertname: KafkaConsumerUnhealthy, eval_time: 6m}
+      - {alertname: KafkaTableUndecodable, eval_time: 7m}
+
   - name: a stuck handler fires until it ends, and a busy one does not
     interval: 1m
     input_series:

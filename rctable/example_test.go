@@ -1,7 +1,6 @@
 package rctable_test
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -39,20 +38,17 @@ func chargeOrders(ctx context.Context, broker string, articles ...string) error 
 	defer prices.Close()
 
 	handle := func(ctx context.Context, order *kgo.Record) error {
-		price, found, err := prices.Get(string(order.Key))
-		if !found && err == nil { // the price may have been written a moment ago
-			wait, cancel := context.WithTimeout(ctx, 10*time.Second)
-			defer cancel()
-			if err := prices.Sync(wait); err != nil {
-				return err
-			}
-			price, found, err = prices.Get(string(order.Key))
+		ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
+		defer cancel()
+		if err := prices.Sync(ctx); err != nil { // the price may have changed a moment ago
+			return err
 		}
-		if errors.Is(err, rctable.ErrStale) {
-			return err // the worker retries
+		price, found, err := prices.Get(string(order.Key))
+		if err != nil {
+			return err // it can pass, so the worker retries
 		}
 		if !found {
-			return rcworker.Permanent(cmp.Or(err, errNoPrice))
+			return rcworker.Permanent(errNoPrice)
 		}
 		return charge(ctx, order, price)
 	}

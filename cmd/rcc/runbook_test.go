@@ -27,7 +27,7 @@ const runbookPath = "../../docs/runbook.md"
 
 func TestManualRunbookExplainsEachCauseOfTheHealthAlert(t *testing.T) {
 	t.Parallel()
-	sources := slices.Concat(goSources(t, "rcconsumer", false), goSources(t, "rcworker", false), goSources(t, "rcpostgres", false))
+	sources := slices.Concat(goSources(t, "rcconsumer", false), goSources(t, "rcworker", false), goSources(t, "rcpostgres", false), goSources(t, "rctable", false))
 	causes := captures(regexp.MustCompile(`Cause = "(\w+)"`), sources...)
 	require.Contains(t, causes, "answer_late")
 	causes = slices.DeleteFunc(causes, func(cause string) bool { return cause == "blocked_by_transaction" }) // it has another alert

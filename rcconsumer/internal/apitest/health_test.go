@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"net/http"
+	"net/http/httptest"
 	"strings"
 	"testing"
 	"time"
@@ -355,4 +356,24 @@ func TestHealthzRejectsInvalidRequests(t *testing.T) {
 	require.Equal(t, get.Header.Get("Content-Type"), head.Header.Get("Content-Type"))
 	require.Positive(t, len(rctest.BodyOf(t, get)))
 	require.Empty(t, rctest.BodyOf(t, head))
+}
+
+type fixedHealth rcconsumer.Health
+
+func (h fixedHealth) Health() rcconsumer.Health { return rcconsumer.Health(h) }
+
+func TestHealthzOfSeveralPartsNeedsAll(t *testing.T) {
+	unready := fixedHealth{Live: true, Details: []rcconsumer.Reason{{Cause: rcconsumer.CauseStarting, Text: "first"}}}
+	ready := fixedHealth{Live: true, Ready: true, Details: []rcconsumer.Reason{{Cause: rcconsumer.CauseCommit, Text: "second"}}}
+	probe := func(handler http.Handler, target string) *httptest.ResponseRecorder {
+		response := httptest.NewRecorder()
+		handler.ServeHTTP(response, httptest.NewRequestWithContext(t.Context(), http.MethodGet, target, nil))
+		return response
+	}
+	both := probe(rcconsumer.Healthz(unready, ready), "/")
+	require.Equal(t, http.StatusServiceUnavailable, both.Code)
+	require.Regexp(t, "first.*second", both.Body.String())
+	require.Equal(t, http.StatusOK, probe(rcconsumer.Healthz(unready, ready), "/?live=1").Code)
+	require.Equal(t, http.StatusOK, probe(rcconsumer.Healthz(ready, ready), "/").Code)
+	require.Equal(t, http.StatusServiceUnavailable, probe(rcconsumer.Healthz(fixedHealth{}, ready), "/?live=1").Code)
 }
