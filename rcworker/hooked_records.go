@@ -7,63 +7,62 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// hookedRecords tells kgo's hooks, which get only the record, how it was produced. A record of Produce needs no hook, and
-// normally avoids the lock and the map, which would take a fifth of the CPU time of a handler that only produces.
-type hookedRecords struct {
-	// announced is a record between Async and the buffered hook, or nil.
-	announced atomic.Pointer[kgo.Record]
-	size      atomic.Int64 // of outputs
+// kgo's hooks get only the record. The types in this file tell them how it was produced.
 
-	mu sync.Mutex
-	// outputs has the records of Kgo() and ProduceSync, whose promises we cannot wrap. A nil value stands for an announced
-	// record that has found the field announced in use.
+// outputMap has outputs by their records. The zero value is empty, and then needs no lock for take.
+type outputMap struct {
+	size atomic.Int64
+
+	mu      sync.Mutex
 	outputs map[*kgo.Record]*output
 }
 
-// announce precedes the buffered hook of a record that is already counted.
-func (h *hookedRecords) announce(r *kgo.Record) {
-	if !h.announced.CompareAndSwap(nil, r) {
-		h.put(r, nil)
+func (m *outputMap) put(o *output) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.outputs == nil {
+		m.outputs = make(map[*kgo.Record]*output)
 	}
+	m.outputs[o.record] = o
+	m.size.Store(int64(len(m.outputs)))
 }
 
-func (h *hookedRecords) put(r *kgo.Record, o *output) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	if h.outputs == nil {
-		h.outputs = make(map[*kgo.Record]*output)
-	}
-	h.outputs[r] = o
-	h.size.Store(int64(len(h.outputs)))
+func (m *outputMap) has(r *kgo.Record) bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.outputs[r] != nil
 }
 
-// recognize reports whether the record has had announce or put, and ends its announcement.
-func (h *hookedRecords) recognize(r *kgo.Record) bool {
-	if h.announced.CompareAndSwap(r, nil) {
-		return true
-	}
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	o, known := h.outputs[r]
-	if known && o == nil {
-		h.deleteLocked(r)
-	}
-	return known
-}
-
-// take returns nil for a record of Produce.
-func (h *hookedRecords) take(r *kgo.Record) *output {
-	if h.size.Load() == 0 {
+// take removes a record's output, or returns nil.
+func (m *outputMap) take(r *kgo.Record) *output {
+	if m.size.Load() == 0 {
 		return nil
 	}
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	o := h.outputs[r]
-	h.deleteLocked(r)
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	o := m.outputs[r]
+	delete(m.outputs, r)
+	m.size.Store(int64(len(m.outputs)))
 	return o
 }
 
-func (h *hookedRecords) deleteLocked(r *kgo.Record) {
-	delete(h.outputs, r)
-	h.size.Store(int64(len(h.outputs)))
+// announcements has the outputs between outputWatcher.Async and the buffered hook, which follows at once. So one field
+// normally serves. A map for every record would take a fifth of the CPU time of a handler that only produces.
+type announcements struct {
+	first  atomic.Pointer[output]
+	others outputMap
+}
+
+func (a *announcements) put(o *output) {
+	if !a.first.CompareAndSwap(nil, o) {
+		a.others.put(o)
+	}
+}
+
+// take is like outputMap.take.
+func (a *announcements) take(r *kgo.Record) *output {
+	if o := a.first.Load(); o != nil && o.record == r && a.first.CompareAndSwap(o, nil) {
+		return o
+	}
+	return a.others.take(r)
 }

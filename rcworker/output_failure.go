@@ -33,7 +33,10 @@ type outputFailure struct {
 	cause error
 }
 
-func (f outputFailure) wasCancelled() bool { return errors.Is(f.err, context.Canceled) }
+// wasCancelled includes a deadline.
+func (f outputFailure) wasCancelled() bool {
+	return errors.Is(f.err, context.Canceled) || errors.Is(f.err, context.DeadlineExceeded)
+}
 
 func (f outputFailure) wasClosed() bool { return errors.Is(f.err, kgo.ErrClientClosed) }
 
@@ -42,29 +45,30 @@ func (f outputFailure) wasGivenUp() bool {
 	return f.wasCancelled() && (errors.Is(f.cause, ErrDrainTimeout) || errors.Is(f.cause, ErrPartitionLost) || errors.Is(f.cause, errHandedOver))
 }
 
-func (ow *outputWatcher) onFailure(o *output, r *kgo.Record, err error) {
-	w := o.owner
+func (o *output) onFailure(err error) {
+	w, r := o.owner(), o.record
 	w.mu.Lock() // before the contexts are read, because a loss ends those of all partitions under this lock
 	defer w.mu.Unlock()
 	f := outputFailure{o, err, cmp.Or(context.Cause(o.ctx), context.Cause(cmp.Or(r.Context, o.ctx)))}
+	hasNoPromise := o.route == viaProduce && o.promise == nil
 	if o.route == viaKgo {
 		w.log.viaKgo.warn("topic", r.Topic, "err", err)
-	} else if o.route == viaProduce && (f.wasGivenUp() || f.wasClosed()) {
+	} else if hasNoPromise && (f.wasGivenUp() || f.wasClosed()) {
 		w.log.unsent.warn("topic", r.Topic)
 	}
 
 	advice := ""
 	switch {
-	case f.wasGivenUp():
-		ow.noteCancellation() // the records behind it fail next, and its worker may not own this client
+	case f.wasGivenUp(), o.route == viaProduceSync && f.wasCancelled() && f.cause != nil:
+		o.watcher.noteCancellation() // the records behind it fail next
 	case errors.Is(err, kerr.UnknownTopicID) && r.Topic != w.cfg.DeadLetterTopic: // kgo keeps a topic's first ID; see reopenTopic
 		advice = "the topic was deleted or recreated, and a restart writes to the new one"
 	case o.route == viaProduceSync:
-	case f.wasClosed() && w == ow.w: // a goroutine that produces all the time must not fail every stop
+	case f.wasClosed() && w == o.watcher.w: // a goroutine that produces all the time must not fail every stop
 		w.gate.close()
 	default:
-		advice = ow.adviceForMistake(f)
-		if advice == "" && o.route == viaProduce {
+		advice = f.adviceForMistake()
+		if advice == "" && hasNoPromise {
 			advice = "another record of its batch may be the cause; ProduceSync or a Transform names the input"
 		}
 	}
@@ -74,15 +78,15 @@ func (ow *outputWatcher) onFailure(o *output, r *kgo.Record, err error) {
 }
 
 // adviceForMistake returns "" unless the record has failed only because of a worker, or of the way in which it was produced.
-func (ow *outputWatcher) adviceForMistake(f outputFailure) string {
+func (f outputFailure) adviceForMistake() string {
 	switch {
 	case f.wasClosed():
 		return "it was produced through the client of another worker, which has stopped, so use rcworker.Produce"
 	case !f.wasCancelled():
 		return ""
-	case f.cause == nil && ow.cancellations.Load() != f.cancellations: // kgo fails a partition's buffered records together
-		return "it was cancelled with those of a partition that the member has given up"
-	case f.route == viaKgo && f.hasHandlersContext() && errors.Is(f.cause, context.Canceled):
+	case f.cause == nil && f.watcher.cancellations.Load() != f.cancellations: // kgo fails a partition's buffered records together
+		return "it was cancelled with those of a partition that the member has given up, or with a ProduceSync to its topic whose context has ended"
+	case f.route == viaKgo && f.call != nil && errors.Is(f.cause, context.Canceled):
 		// That is a "defer cancel()". A cancellation with a cause, as by an errgroup, has a caller who waits for the result.
 		return "the handler has cancelled its context, so use rcworker.Produce in place of Kgo()"
 	default:

@@ -4,10 +4,8 @@ import (
 	"cmp"
 	"context"
 	"sync/atomic"
-	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
-	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"example.com/readcommitted/internal/produced"
 	"example.com/readcommitted/rcworker/internal/tracker"
@@ -16,12 +14,12 @@ import (
 // outputWatcher counts the records that pass through the client of a worker without Config.Transform. Each counts for the
 // worker whose handler's context it has. That is a replay, if the replay's handler uses the service's client.
 type outputWatcher struct {
-	w            *Worker // it owns the client
-	defaultTopic string
-	// cancellations grows whenever a worker may have cancelled a record in this client.
+	w *Worker // it owns the client
+	// cancellations grows whenever a worker or a ProduceSync may have cancelled a record in this client.
 	cancellations atomic.Uint32
-	hooked        hookedRecords
-	slowUntil     atomic.Int64 // on the tracker's clock; see OnBrokerE2E
+
+	announced announcements
+	hooked    outputMap // the records of Kgo() and ProduceSync, whose promises we cannot wrap
 }
 
 // route is the way in which a record was passed to kgo.
@@ -31,111 +29,100 @@ const (
 	// viaKgo bypasses the consumer. The hooks cannot tell whether such a record has a promise, or whether its caller waits.
 	viaKgo route = iota
 	viaProduce
-	viaProduceWithPromise
 	viaProduceSync // not counted, because its caller waits
 )
 
-// output describes a record in kgo's buffer.
+// output is a record in kgo's buffer.
 type output struct {
-	ctx           context.Context // of its Produce, as far as it is known
-	owner         *Worker         // whose commits wait for it
-	entry         produced.Entry  // in the owner's ledger
-	backlogBytes  int64           // its share of the owner's backlog; 0 without a handler's context
-	cancellations uint32          // outputWatcher.cancellations, when it was produced
+	record  *kgo.Record
+	ctx     context.Context          // of its Produce, as far as it is known
+	promise func(*kgo.Record, error) // the application's, or nil if it is unknown or there is none
+	watcher *outputWatcher
+	call    *callContext // from which ctx is derived, or nil
+
+	entry         produced.Entry // in the owner's ledger, if isCounted
+	backlogBytes  int64          // its share of the owner's backlog
+	cancellations uint32         // outputWatcher.cancellations, when it was produced
 	route         route
+	isCounted     bool
 }
 
-func (o *output) hasHandlersContext() bool { return o.backlogBytes > 0 }
+func (ow *outputWatcher) newOutput(ctx context.Context, r *kgo.Record, via route) *output {
+	o := &output{record: r, ctx: cmp.Or(ctx, context.Background()), watcher: ow, cancellations: ow.cancellations.Load(), route: via}
+	if call, ok := o.ctx.Value(outputsKey{}).(*callContext); ok && call.w.transactor == nil { // a transform waits for no ledger
+		o.call = call
+	}
+	return o
+}
+
+// owner returns the worker whose commits wait for the record.
+func (o *output) owner() *Worker {
+	if o.call != nil {
+		return o.call.w
+	}
+	return o.watcher.w
+}
+
+// count follows the application's hooks, which may change the record's topic and size.
+func (o *output) count() {
+	o.entry = o.owner().ledger.Begin(o.record.Topic)
+	o.isCounted = true
+	if o.call != nil {
+		o.backlogBytes = tracker.SizeOf(o.record).Bytes + outputOverhead
+		o.owner().backlog.add(o.backlogBytes)
+	}
+}
+
+// finish takes the record's result. The record counts until its promise has returned, because the promise may end the
+// process so that no commit follows a failure.
+func (o *output) finish(r *kgo.Record, err error) {
+	w := o.owner()
+	if err != nil {
+		o.onFailure(err)
+	}
+	if o.promise != nil {
+		w.ledger.RunPromise(o.entry, err == nil, func() { o.promise(r, err) })
+	}
+	if o.isCounted {
+		w.leaveBacklog(o.backlogBytes)
+		w.ledger.End(o.entry)
+	}
+}
 
 func (ow *outputWatcher) noteCancellation() { ow.cancellations.Add(1) }
 
-// describe also returns the context of a plain handler from which ctx is derived, or nil.
-func (ow *outputWatcher) describe(ctx context.Context, via route) (output, *callContext) {
-	o := output{ctx: cmp.Or(ctx, context.Background()), owner: ow.w, cancellations: ow.cancellations.Load(), route: via}
-	call, _ := o.ctx.Value(outputsKey{}).(*callContext)
-	if call == nil || call.w.transactor != nil { // the commits of a transform wait for no ledger
-		return o, nil
-	}
-	o.owner = call.w
-	return o, call
-}
-
-// count is like describe, and counts the record until finish.
-func (ow *outputWatcher) count(ctx context.Context, r *kgo.Record, via route) (output, *callContext) {
-	o, call := ow.describe(ctx, via)
-	o.entry = o.owner.ledger.Begin(cmp.Or(r.Topic, ow.defaultTopic))
-	if call != nil {
-		o.backlogBytes = tracker.SizeOf(r).Bytes + outputOverhead
-		o.owner.backlog.add(o.backlogBytes)
-	}
-	return o, call
-}
-
-// finish takes a record's result. The record counts until its promise has returned, because the promise may end the
-// process so that no commit follows a failure.
-func (ow *outputWatcher) finish(o output, r *kgo.Record, err error, promise func(*kgo.Record, error)) {
-	if err != nil {
-		ow.onFailure(&o, r, err)
-	}
-	if o.route == viaProduceSync {
-		return
-	}
-	if promise != nil {
-		o.owner.ledger.RunPromise(o.entry, err == nil, func() { promise(r, err) })
-	}
-	if o.hasHandlersContext() {
-		o.owner.leaveBacklog(o.backlogBytes)
-	}
-	o.owner.ledger.End(o.entry)
-}
-
 // Async implements produced.Watcher.
 func (ow *outputWatcher) Async(ctx context.Context, r *kgo.Record, promise func(*kgo.Record, error)) (context.Context, func(*kgo.Record, error)) {
-	via := viaProduce
-	if promise != nil {
-		via = viaProduceWithPromise
+	o := ow.newOutput(ctx, r, viaProduce)
+	o.promise = promise
+	if o.call != nil {
+		o.ctx = o.call.shield(ctx, r)
 	}
-	o, call := ow.count(ctx, r, via)
-	if call != nil {
-		o.ctx = call.contextOfOutput(ctx)
-		if r.Context != nil && r.Context.Done() != nil { // kgo also fails a record at the end of its own context
-			r.Context = context.WithoutCancel(r.Context)
-		}
-	}
-	ow.hooked.announce(r)
-	counted := o // a closure copies a variable that is never assigned again, which saves an allocation
-	return o.ctx, func(r *kgo.Record, err error) { ow.finish(counted, r, err, promise) }
+	ow.announced.put(o)
+	return o.ctx, o.finish
 }
 
 // Sync implements produced.Watcher.
 func (ow *outputWatcher) Sync(ctx context.Context, records []*kgo.Record) {
-	o, _ := ow.describe(ctx, viaProduceSync)
 	for _, r := range records {
-		ow.hooked.put(r, &o)
+		ow.hooked.put(ow.newOutput(ctx, r, viaProduceSync))
 	}
 }
 
 // OnProduceRecordBuffered implements kgo.HookProduceRecordBuffered.
 func (ow *outputWatcher) OnProduceRecordBuffered(r *kgo.Record) {
-	if !ow.hooked.recognize(r) {
-		o, _ := ow.count(r.Context, r, viaKgo)
-		ow.hooked.put(r, &o)
+	if o := ow.announced.take(r); o != nil {
+		o.count()
+	} else if !ow.hooked.has(r) {
+		o = ow.newOutput(r.Context, r, viaKgo)
+		o.count()
+		ow.hooked.put(o)
 	}
 }
 
 // OnProduceRecordUnbuffered implements kgo.HookProduceRecordUnbuffered. It runs just before the record's promise.
 func (ow *outputWatcher) OnProduceRecordUnbuffered(r *kgo.Record, err error) {
 	if o := ow.hooked.take(r); o != nil {
-		ow.finish(*o, r, err, nil)
+		o.finish(r, err)
 	}
 }
-
-// OnBrokerE2E implements kgo.HookBrokerE2E. One request has a batch of each partition, so on a narrow link no record arrives
-// for seconds, although the outputs make progress.
-func (ow *outputWatcher) OnBrokerE2E(_ kgo.BrokerMetadata, key int16, e kgo.BrokerE2E) {
-	if kmsg.Key(key) == kmsg.Produce && e.Err() == nil && e.DurationE2E() > problemDelay/2 {
-		ow.slowUntil.Store(int64(ow.w.now() + quotaWait))
-	}
-}
-
-func (ow *outputWatcher) hasSlowLink(now time.Duration) bool { return int64(now) < ow.slowUntil.Load() }
