@@ -23,6 +23,9 @@ import (
 // firstCountKey precedes the count in the metadata of a commit. This is a stored format.
 const firstCountKey = ";partitions="
 
+// groupHasLatePartitions includes a start by time, because the next member may take a later time from its clock.
+func (c *config) groupHasLatePartitions() bool { return c.start.IsMoving() || c.start.ByTime }
+
 // lowerFirstCount sets the first count, unless a lower one is known.
 func (t *groupTopic) lowerFirstCount(n int32) {
 	if t.firstCount == nil || n < *t.firstCount {
@@ -44,7 +47,7 @@ func (gt *groupTopics) forgetFirstCount(topic string) {
 // withFirstCount adds a topic's first count to the metadata of a commit, if that is only the member ID or a worker's
 // description. The application's own metadata may have a format that allows no suffix.
 func (g *group) withFirstCount(topic string, metadata *string, memberID string) *string {
-	if !g.c.cfg.start.IsMoving() || metadata == nil {
+	if !g.c.cfg.groupHasLatePartitions() || metadata == nil {
 		return metadata
 	}
 	// A commit that only passes markers keeps the earlier description, which may have the count.
@@ -71,7 +74,7 @@ func (g *group) inheritFirstCount(topic string, metadata *string) {
 
 // inheritFirstCounts precedes the start of the assigned partitions, which have the given commits.
 func (g *group) inheritFirstCounts(ctx context.Context, offsets map[string]map[int32]kgo.Offset) error {
-	if !g.c.cfg.start.IsMoving() {
+	if !g.c.cfg.groupHasLatePartitions() {
 		return nil
 	}
 	for k, commit := range g.fetchedCommits {

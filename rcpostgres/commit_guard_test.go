@@ -8,6 +8,7 @@ import (
 	"database/sql"
 	"errors"
 	"io"
+	"strings"
 	"testing"
 
 	"github.com/jackc/pgx/v5"
@@ -128,7 +129,11 @@ func testCloseAllStops(t *testing.T, server *servicetest.Postgres, driver string
 	w = newWriter(t, server, service{settings: []string{driver}, apply: func(exec execFunc, _ []*kgo.Record) error {
 		return cmp.Or(io.EOF, exec("CLOSE ALL"), exec(callCommit))
 	}}, 0)
-	require.ErrorIs(t, w.attempt(t.Context()), ErrTransactionEnded)
+	stop := w.attempt(t.Context())
+	require.ErrorIs(t, stop, ErrTransactionEnded)
+	_, statement, _ := strings.Cut(stop.Error(), "first run: ")
+	server.Exec(statement)
+	require.Equal(t, "0", server.Exec("SELECT count(*) FROM kafka_offsets WHERE next_offset > 0"), "a restart would skip the record")
 }
 
 func testRecordQuotesARefusal(t *testing.T, server *servicetest.Postgres, driver string) {

@@ -385,3 +385,14 @@ func TestNoDeadLetterIsDiscardedAsADuplicate(t *testing.T) {
 		require.Equal(t, strings.Split("0123456", ""), f.deadOffsets())
 	})
 }
+
+func TestDeadLetterTopicMayAppearLate(t *testing.T) {
+	withFixture(t, 1, func(t *testing.T, f *fixture) {
+		m := f.start(rcworker.Config{Handle: failAt("x"), Retries: -1, DeadLetterTopic: deadTopic})
+		time.Sleep(10 * time.Second)
+		f.createTopic(deadTopic, 1)
+		f.produce(0, "x")
+		f.awaitCommit(0, 1)
+		require.NoError(t, m.stop())
+	})
+}

@@ -17,8 +17,9 @@ import (
 // This file checks that the dead-letter topic exists, and follows it to a new topic ID.
 
 const (
-	// A topic is missing after missingTopicChecks responses, because a broker may not know a new one yet.
-	missingTopicChecks = 4
+	// A topic is missing after missingTopicChecks responses, because a broker may not know a new one yet. They take
+	// 12 s, which a transform's output waits too.
+	missingTopicChecks = 25
 	topicCheckInterval = 500 * time.Millisecond
 )
 

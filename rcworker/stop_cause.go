@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/twmb/franz-go/pkg/kerr"
+
 	"example.com/readcommitted/rcworker/internal/tracker"
 )
 
@@ -71,6 +73,9 @@ func (c *stopCause) advice() error {
 	switch r := c.record; {
 	case r == nil:
 		return nil
+	case wraps(c.err, kerr.UnknownTopicID):
+		// kgo keeps a topic's first ID. If the topic is gone for good, the next start stops with another error.
+		return errors.New("do not skip the record: a topic that it is written to was deleted or recreated, and a restart uses the new one")
 	case r.skip == skipSafe:
 		return fmt.Errorf("all earlier records of its partition are committed, so a skip is safe: moving the stopped group to %d there gives up only this record", r.offset+1)
 	default:

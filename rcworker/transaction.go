@@ -53,10 +53,17 @@ func (t *transactor) take(now time.Time) *transaction {
 
 // write runs a transaction. When it returns, kgo has none of its records.
 func (t *transactor) write(ctx context.Context, txn *transaction) (committed bool, err error) {
-	if err := t.session.Begin(); err != nil {
+	err = t.session.Begin()
+	if err == nil {
+		t.began.Store(true)
+	}
+	if t.isStopping() {
+		// A stop does not wait for the first Begin, and ends ctx at once. That is no failure of a transaction.
+		return false, nil
+	}
+	if err != nil {
 		return false, err
 	}
-	t.began.Store(true)
 
 	var pending sync.WaitGroup
 	promise := func(r *kgo.Record, err error) {
@@ -71,9 +78,9 @@ func (t *transactor) write(ctx context.Context, txn *transaction) (committed boo
 	last := t.unpack(txn)
 	t.pending.track(txn.records)
 
-	// kgo retries a batch without end, and cannot abandon one that the broker may have written. Without this timer, an
-	// output partition that stays unavailable would stall the worker forever.
-	defer time.AfterFunc(2*t.timeout, func() { t.fail(stopError(t.withRejectedLogin(t.stuckError()))) }).Stop()
+	ended := make(chan struct{})
+	defer close(ended)
+	go t.failIfStuck(time.Now(), ended)
 	pending.Add(len(txn.records))
 	txn.groups = t.flushGroups(txn.records)
 	for n, group := range txn.groups {
@@ -97,10 +104,6 @@ func (t *transactor) write(ctx context.Context, txn *transaction) (committed boo
 	// The next transaction reuses the records' memory, and settle needs every failure.
 	pending.Wait()
 	return committed, err
-}
-
-func (t *transactor) stuckError() error {
-	return fmt.Errorf("it has not ended within twice kgo.TransactionTimeout; %s, or on a slow link lower kgo.ProducerBatchMaxBytes", t.pending.advice())
 }
 
 // flushGroups splits records by flushBytes, or else so that the dead letters of a group fit in a batch.

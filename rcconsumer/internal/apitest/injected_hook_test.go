@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"example.com/readcommitted/internal/kgovalue"
 	"example.com/readcommitted/rcconsumer"
 	"example.com/readcommitted/rcconsumer/internal/kgoopt"
 	"example.com/readcommitted/rcconsumer/internal/rctest"
@@ -24,7 +25,14 @@ type injectedHook struct {
 	step   int64
 }
 
-func (h *injectedHook) OnNewClient(*kgo.Client)                   { h.step++ }
+// OnNewClient leaves the hook off if the client has another of its type first, as a tracer does to avoid double spans.
+func (h *injectedHook) OnNewClient(cl *kgo.Client) {
+	hooks := kgovalue.WithHooks.Of(cl)
+	if i := slices.IndexFunc(hooks, func(other kgo.Hook) bool { _, ok := other.(*injectedHook); return ok }); i < 0 || hooks[i] == h {
+		h.step++
+	}
+}
+
 func (h *injectedHook) OnPollStart(context.Context)               {}
 func (h *injectedHook) OnFetchRecordUnbuffered(*kgo.Record, bool) { h.counts.polled.Add(h.step) }
 func (h *injectedHook) OnProduceRecordBuffered(*kgo.Record)       { h.counts.produced.Add(h.step) }

@@ -307,6 +307,34 @@ func TestRealMemberThatJoinsAfterTheGrowthSkipsNothing(t *testing.T) {
 	}
 }
 
+// The application takes the time from the clock at each start.
+func TestRealStartByTimeReadsAPartitionThatWasAddedDuringAStop(t *testing.T) {
+	t.Parallel()
+	for _, protocol := range []string{"range", "KIP-848"} {
+		t.Run(protocol, func(t *testing.T) {
+			t.Parallel()
+			kafkatest.EachVirtual(t, kafkatest.Config{}, func(t *testing.T, cluster *kafkatest.Cluster) {
+				topic, group := cluster.Topic(t, kafkatest.TopicConfig{}), kafkatest.Name(t)
+				start := func() member {
+					now := kgo.ConsumeStartOffset(kgo.NewOffset().AfterMilli(time.Now().UnixMilli()))
+					return consumerOf(t, cluster, append(rctest.BalancerOpts[protocol][:1:1], kgo.ConsumerGroup(group), kgo.ConsumeTopics(topic), now)...)
+				}
+				first := start()
+				awaitAnyCommit(t, cluster, group, topic, 0)
+				first.Close()
+
+				_, err := cluster.Admin().UpdatePartitions(t.Context(), 2, topic)
+				require.NoError(t, err)
+				cluster.Partition(t, topic, 1)
+				during := kafkatest.Values("during the stop")
+				during.Timestamp = time.Now().UnixMilli() - 1
+				cluster.Produce(t, topic, 1, during)
+				require.Zero(t, firstOffsetRead(t, cluster, start(), topic, 1))
+			})
+		})
+	}
+}
+
 // firstOffsetRead writes to a partition until the member returns one of its records.
 func firstOffsetRead(t *testing.T, cluster *kafkatest.Cluster, m member, topic string, partition int32) (offset int64) {
 	kafkatest.Wait(t, "a record", func(context.Context) (string, bool) {

@@ -146,7 +146,8 @@ func (s *State) HasMovingStart(topic string, first int32) bool {
 		}
 	}
 	whole := s.regex || (subscribed && len(ps) == 0) || (s.byGroup && s.Version(topic) > 0)
-	return whole && s.start.IsMoving()
+	// A group's next member may have a later time. But a topic that does not exist yet may come with years of records.
+	return whole && (s.start.IsMoving() || (s.start.ByTime && s.byGroup && first > 0))
 }
 
 // Topics returns the topics that are tracked by name.
