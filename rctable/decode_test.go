@@ -176,3 +176,21 @@ func TestFetchHookMayKeepItsRecords(t *testing.T) {
 		}
 	})
 }
+
+func TestKeysHealBesideManyThatNeverDo(t *testing.T) {
+	withTopic(t, func(t *testing.T, c *kafkatest.Cluster, topic string) {
+		for i := range 300 {
+			c.Produce(t, topic, 0, set(strconv.Itoa(i), []byte(strconv.FormatBool(i%6 == 0))))
+		}
+		repaired := time.Now().Add(20 * time.Minute)
+		prices := openWith(t, topic, func(r *kgo.Record) (string, error) {
+			if string(r.Value) == "true" && time.Now().After(repaired) {
+				return asText(r)
+			}
+			time.Sleep(10 * time.Millisecond)
+			return "", errors.New("unknown schema")
+		}, c.Options()...)
+		time.Sleep(time.Until(repaired) + 3*time.Minute)
+		require.Equal(t, 50, prices.Len())
+	})
+}
