@@ -70,17 +70,23 @@ func (c *stopCause) awaitingCommit(partitions map[string][]int32) *failedRecord 
 
 // advice returns the line that follows err in Run's result, or nil.
 func (c *stopCause) advice() error {
-	switch r := c.record; {
-	case r == nil:
+	switch {
+	case c.record == nil:
 		return nil
-	case wraps(c.err, kerr.UnknownTopicID):
-		// kgo keeps a topic's first ID. If the topic is gone for good, the next start stops with another error.
+	case wraps(c.err, kerr.UnknownTopicID): // kgo keeps a topic's first ID
 		return errors.New("do not skip the record: a topic that it is written to was deleted or recreated, and a restart uses the new one")
-	case r.skip == skipSafe:
-		return fmt.Errorf("all earlier records of its partition are committed, so a skip is safe: moving the stopped group to %d there gives up only this record", r.offset+1)
+	case wraps(c.err, kerr.UnknownTopicOrPartition): // the name may also come from a bad record
+		return fmt.Errorf("if the missing topic should exist, do not skip the record: create the topic, and restart. If the record names a wrong topic: %w", c.record.verdict())
 	default:
-		return errors.New("do not move the group past that offset: other records may be unfinished, so a skip can lose records")
+		return c.record.verdict()
 	}
+}
+
+func (r *failedRecord) verdict() error {
+	if r.skip == skipSafe {
+		return fmt.Errorf("all earlier records of its partition are committed, so a skip is safe: moving the stopped group to %d there gives up only this record", r.offset+1)
+	}
+	return errors.New("do not move the group past that offset: other records may be unfinished, so a skip can lose records")
 }
 
 // fail stops Run, unless err is nil.

@@ -115,3 +115,34 @@ func TestRecreatedDeadLetterTopicAsksForARestartAndNoSkip(t *testing.T) {
 		require.Equal(t, []string{"1"}, f.deadOffsets())
 	})
 }
+
+func TestDeletedOutputTopicAsksForItsCreationFirst(t *testing.T) {
+	withFixture(t, 1, func(t *testing.T, f *fixture) {
+		f.produce(0, "a")
+		m := f.startTransform(rcworker.Config{Transform: copyAfter(slowAt("", 0))})
+		require.ErrorContains(t, m.wait(), "do not skip the record: create the topic")
+	})
+}
+
+// Health takes longer than two such timeouts to report the outage.
+func TestTransformWithAShortTimeoutOutlastsSilentBrokers(t *testing.T) {
+	withBrokers(t, 3, 1, func(t *testing.T, f *fixture) {
+		f.createTopic(outputTopic, 1)
+		var began, silent atomic.Bool
+		link := testnet.NewLink(f.Dial)
+		link.SetRule(func(r testnet.Request) bool {
+			if r.Key() == kmsg.Produce && !began.Swap(true) {
+				silent.Store(true)
+			}
+			return silent.Load()
+		})
+		f.produce(0, "ab")
+		m := f.startTransform(rcworker.Config{Transform: copyAfter(slowAt("", 0))}, link.Option(), kgo.TransactionTimeout(2*time.Second))
+		f.await("the outage", began.Load)
+		time.Sleep(3 * time.Minute)
+		silent.Store(false)
+		f.awaitCommit(0, 2)
+		require.NoError(t, m.stop())
+		require.Equal(t, "a0 b1", f.output())
+	})
+}
