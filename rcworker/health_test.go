@@ -186,3 +186,18 @@ func TestClusterThatStopsRespondingIsAWarning(t *testing.T) {
 		require.InDelta(t, 6, strings.Count(m.log.String(), "cause=cluster_unreachable"), 2)
 	})
 }
+
+// The checks for the log are rarer there, because each locks every partition.
+func TestProblemIsLoggedInTimeOnManyPartitions(t *testing.T) {
+	kafkatest.SkipIfShort(t, "has thousands of partitions")
+	withOutput(t, 3000, func(t *testing.T, f *fixture) {
+		m := f.start(rcworker.Config{Handle: produceKey})
+		f.produce(0, "a")
+		f.awaitCommit(0, 1)
+		defer f.refuseOutputs()()
+		f.produce(0, "b")
+		began := time.Now()
+		f.await("the warning", func() bool { return strings.Contains(m.log.String(), "inputs are not committed") })
+		require.Less(t, time.Since(began), 12*time.Second)
+	})
+}
