@@ -11,6 +11,7 @@ import (
 	"log"
 	"os"
 	"runtime"
+	"runtime/debug"
 	"runtime/pprof"
 	"sync/atomic"
 	"time"
@@ -20,6 +21,9 @@ import (
 	"example.com/readcommitted/bench/internal/usage"
 	"example.com/readcommitted/rcworker"
 )
+
+// handlers is the concurrency of the README's service.
+const handlers = 64
 
 // job is the work of one run.
 type job struct {
@@ -95,24 +99,24 @@ func failOnError(_ *kgo.Record, err error) {
 
 func (j *job) work(ctx context.Context, kind string) (err error) {
 	var w *rcworker.Worker
-	handling := func(concurrency int, handle func(context.Context, *kgo.Record) error) rcworker.Config {
-		return rcworker.Config{Concurrency: concurrency, Handle: func(ctx context.Context, r *kgo.Record) error {
+	handling := func(handle func(context.Context, *kgo.Record) error) rcworker.Config {
+		return rcworker.Config{Concurrency: handlers, Handle: func(ctx context.Context, r *kgo.Record) error {
 			defer j.count(1)
 			return handle(ctx, r)
 		}}
 	}
 	cfg, known := map[string]rcworker.Config{
-		"Handle":  handling(64, func(context.Context, *kgo.Record) error { return nil }),
-		"README":  handling(64, func(_ context.Context, r *kgo.Record) error { return j.show(r) }),
-		"Produce": handling(64, func(ctx context.Context, r *kgo.Record) error { return rcworker.Produce(ctx, j.copyOf(r)) }),
-		"ProduceSync": handling(256, func(ctx context.Context, r *kgo.Record) error {
+		"Handle":  handling(func(context.Context, *kgo.Record) error { return nil }),
+		"README":  handling(func(_ context.Context, r *kgo.Record) error { return j.show(r) }),
+		"Produce": handling(func(ctx context.Context, r *kgo.Record) error { return rcworker.Produce(ctx, j.copyOf(r)) }),
+		"ProduceSync": handling(func(ctx context.Context, r *kgo.Record) error {
 			return w.Consumer().ProduceSync(ctx, j.copyOf(r)).FirstErr()
 		}),
-		"HandleBatch": {Concurrency: 64, HandleBatch: func(_ context.Context, records []*kgo.Record) error {
+		"HandleBatch": {Concurrency: handlers, HandleBatch: func(_ context.Context, records []*kgo.Record) error {
 			j.count(len(records))
 			return nil
 		}},
-		"Transform": {Concurrency: 64, Transform: func(_ context.Context, r *kgo.Record) ([]*kgo.Record, error) {
+		"Transform": {Concurrency: handlers, Transform: func(_ context.Context, r *kgo.Record) ([]*kgo.Record, error) {
 			j.count(1)
 			return []*kgo.Record{j.copyOf(r)}, nil
 		}},
@@ -154,7 +158,7 @@ const settleTime = 10 * time.Second
 func (j *job) measureIdle(report map[string]float64) {
 	time.Sleep(settleTime)
 	runtime.GC()
-	runtime.GC() // empties the sync.Pools
+	debug.FreeOSMemory() // a second collection empties the sync.Pools, and the scavenger then has no work left
 	var memory runtime.MemStats
 	runtime.ReadMemStats(&memory)
 	report["idle-MB"] = float64(memory.HeapAlloc) / 1e6
@@ -175,6 +179,9 @@ func main() {
 	profile := flag.String("cpuprofile", os.DevNull, "a file for a CPU profile")
 	flag.Parse()
 
+	if *kind == "ProduceSync" { // the whole backlog would take minutes
+		j.records /= 8
+	}
 	screen, err := os.OpenFile(os.DevNull, os.O_WRONLY, 0)
 	failOnError(nil, err)
 	j.screen = screen
