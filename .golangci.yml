@@ -87,12 +87,13 @@ linters:
         independent-checker:
           list-mode: lax
           files:
-            - "${config-path}/{conformance,internal/broker,internal/escape,internal/fetchsize,internal/kgovalue}/**"
+            - "${config-path}/{conformance,internal/broker,internal/contexts,internal/escape,internal/fetchsize,internal/kgovalue}/**"
             - "!**/harnesstest/*.go"
             - "!$test"
           allow:
             - example.com/readcommitted/conformance
             - example.com/readcommitted/internal/broker$
+            - example.com/readcommitted/internal/contexts$
             - example.com/readcommitted/internal/escape$
             - example.com/readcommitted/internal/fetchsize$
             - example.com/readcommitted/internal/kgovalue$

@@ -8,6 +8,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"example.com/readcommitted/internal/broker"
+	"example.com/readcommitted/internal/contexts"
 	"example.com/readcommitted/rcconsumer/internal/backoff"
 	"example.com/readcommitted/rcconsumer/internal/notify"
 )
@@ -102,7 +103,7 @@ func (c *Consumer) refreshAddresses(ctx context.Context, cl *kgo.Client, wake, u
 		default:
 			c.requestAddresses(ctx, cl)
 		}
-		notify.Sleep(ctx, pause, urgent)
+		contexts.SleepUnless(ctx, pause, urgent)
 	}
 }
 

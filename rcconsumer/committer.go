@@ -13,6 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"example.com/readcommitted/internal/contexts"
 	"example.com/readcommitted/internal/kgovalue"
 	"example.com/readcommitted/rcconsumer/internal/backoff"
 	"example.com/readcommitted/rcconsumer/internal/monitor"
@@ -64,8 +65,8 @@ type committer struct {
 	sending  atomic.Pointer[commitRequest] // from its pre-commit function until its response
 	failures monitor.SharedStreak
 	verifier commitVerifier
-	// followsAll is set once the application has committed for all topics; see manual_starts.go.
-	followsAll atomic.Bool
+	// allStartsReleased is set once the application has committed for all topics; see manual_starts.go.
+	allStartsReleased atomic.Bool
 }
 
 // isAutomatic reports whether returned records are auto-committed.
@@ -281,7 +282,7 @@ func (cm *committer) limitOptional(ctx context.Context, pending pendingOffsets, 
 		defer cancel()
 		select {
 		case <-cm.c.group.leaving:
-			notify.Sleep(ctx, grace, nil)
+			contexts.Sleep(ctx, grace)
 		case <-ctx.Done():
 		}
 	}()

@@ -12,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"example.com/readcommitted/internal/broker"
+	"example.com/readcommitted/internal/contexts"
 	"example.com/readcommitted/rcconsumer/internal/backoff"
 	"example.com/readcommitted/rcconsumer/internal/fetchsched"
 	"example.com/readcommitted/rcconsumer/internal/notify"
@@ -91,7 +92,7 @@ func (r *endOffsetRefresher) run(ctx context.Context) {
 		for leader, targets := range due {
 			r.c.spawn(func(ctx context.Context) { r.refresh(ctx, leader, targets) })
 		}
-		notify.Sleep(ctx, min(next, activityFlushInterval), r.wake)
+		contexts.SleepUnless(ctx, min(next, activityFlushInterval), r.wake)
 	}
 }
 

@@ -8,6 +8,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"example.com/readcommitted/internal/broker"
+	"example.com/readcommitted/internal/contexts"
 	"example.com/readcommitted/rcconsumer/internal/notify"
 	"example.com/readcommitted/rcconsumer/internal/partition"
 )
@@ -39,7 +40,7 @@ func (f *fetcher) listLeftOut(ctx context.Context) {
 		case <-f.leftOut:
 		}
 		for pause := listInterval; pause > 0; pause = f.listLeftOutOnce(ctx) {
-			notify.Sleep(ctx, pause, nil)
+			contexts.Sleep(ctx, pause)
 		}
 	}
 }

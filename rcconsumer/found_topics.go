@@ -7,9 +7,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"example.com/readcommitted/internal/contexts"
 	"example.com/readcommitted/rcconsumer/internal/backoff"
 	"example.com/readcommitted/rcconsumer/internal/kgoopt"
-	"example.com/readcommitted/rcconsumer/internal/notify"
 )
 
 // A pattern finds a new topic up to kgo.MetadataMaxAge late, so a start at the end would skip its first records. But
@@ -82,7 +82,7 @@ func (c *Consumer) watchMatches(ctx context.Context) {
 			c.observeFirstMatches(resp)
 			break
 		}
-		notify.Sleep(ctx, backoff.Exponential(attempt, minMetadataRetry, maxMetadataRetry), nil)
+		contexts.Sleep(ctx, backoff.Exponential(attempt, minMetadataRetry, maxMetadataRetry))
 	}
 
 	// An assignment can come too late to tell when the topic was found: a rebalance may exceed kgo.MetadataMaxAge.
@@ -90,6 +90,6 @@ func (c *Consumer) watchMatches(ctx context.Context) {
 		for _, topic := range c.cl.GetConsumeTopics() {
 			c.sight(topic)
 		}
-		notify.Sleep(ctx, c.cfg.metadataMaxAge/2, nil)
+		contexts.Sleep(ctx, c.cfg.metadataMaxAge/2)
 	}
 }

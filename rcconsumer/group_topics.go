@@ -23,18 +23,18 @@ type groupTopics struct {
 }
 
 type groupTopic struct {
-	id           topicid.ID // the latest accepted ID
-	settledAt    time.Time  // until then, another ID corrects stale metadata; see partition.StaleFirstIDWindow
-	recreated    bool       // the member knew another ID, so the start option no longer applies
-	size         int32      // partitions of the recreated topic when it was first seen; 0 if unknown
-	firstCount   *int32     // see late_partitions.go; nil if unknown
-	sighting     sighting   // see found_topics.go
-	followed     bool       // see manual_starts.go
-	resubscribed bool       // purged from kgo by resubscribe, so kgo may lack it
-	rejected     bool       // OffsetFetch has rejected kgo's ID, and resubscribe has not run since
-	purged       bool       // purged by the application and not added again
-	account      topicAccount
-	deletedID    topicid.ID // the ID at releaseDeleted
+	id             topicid.ID // the latest accepted ID
+	settledAt      time.Time  // until then, another ID corrects stale metadata; see partition.StaleFirstIDWindow
+	recreated      bool       // the member knew another ID, so the start option no longer applies
+	size           int32      // partitions of the recreated topic when it was first seen; 0 if unknown
+	firstCount     *int32     // see late_partitions.go; nil if unknown
+	sighting       sighting   // see found_topics.go
+	startsReleased bool       // see manual_starts.go
+	resubscribed   bool       // purged from kgo by resubscribe, so kgo may lack it
+	rejected       bool       // OffsetFetch has rejected kgo's ID, and resubscribe has not run since
+	purged         bool       // purged by the application and not added again
+	account        topicAccount
+	deletedID      topicid.ID // the ID at releaseDeleted
 }
 
 func (gt *groupTopics) get(topic string) groupTopic {

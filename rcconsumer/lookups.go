@@ -10,6 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"example.com/readcommitted/internal/broker"
+	"example.com/readcommitted/internal/contexts"
 	"example.com/readcommitted/rcconsumer/internal/notify"
 	"example.com/readcommitted/rcconsumer/internal/partition"
 	"example.com/readcommitted/rcconsumer/internal/topicid"
@@ -33,7 +34,7 @@ func (r *resetter) wakeup() {
 
 func (r *resetter) run(ctx context.Context) {
 	for ctx.Err() == nil {
-		notify.Sleep(ctx, r.startLookups(time.Now()), r.wake)
+		contexts.SleepUnless(ctx, r.startLookups(time.Now()), r.wake)
 	}
 }
 

@@ -6,7 +6,7 @@ import (
 	"sync"
 	"time"
 
-	"example.com/readcommitted/rcconsumer/internal/notify"
+	"example.com/readcommitted/internal/contexts"
 	"example.com/readcommitted/rcconsumer/internal/partition"
 )
 
@@ -37,7 +37,7 @@ func (c *Consumer) timeWait(p *partition.State) {
 func (c *Consumer) runMarkerTimer(ctx context.Context) {
 	var waiting []*partition.State
 	for c.markerTimer.continues(len(waiting)) {
-		notify.Sleep(ctx, markerTick, nil)
+		contexts.Sleep(ctx, markerTick)
 		if ctx.Err() != nil {
 			return
 		}

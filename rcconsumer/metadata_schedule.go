@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"example.com/readcommitted/internal/contexts"
 	"example.com/readcommitted/rcconsumer/internal/notify"
 )
 
@@ -90,7 +91,7 @@ func (s *metadataSchedule) await(ctx context.Context) bool {
 		if wait <= 0 {
 			return true
 		}
-		notify.Sleep(ctx, wait, s.wake)
+		contexts.SleepUnless(ctx, wait, s.wake)
 	}
 	return false
 }

@@ -10,10 +10,10 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"example.com/readcommitted/internal/broker"
+	"example.com/readcommitted/internal/contexts"
 	"example.com/readcommitted/internal/txns"
 	"example.com/readcommitted/rcconsumer/internal/backoff"
 	"example.com/readcommitted/rcconsumer/internal/kgoopt"
-	"example.com/readcommitted/rcconsumer/internal/notify"
 	"example.com/readcommitted/rcconsumer/internal/partition"
 )
 
@@ -44,7 +44,7 @@ func (c *Consumer) findOutcome(ctx context.Context, p *partition.State, s *parti
 			p.FailSearch(s, err)
 			delay = lookupInterval
 		}
-		notify.Sleep(ctx, delay, nil)
+		contexts.Sleep(ctx, delay)
 	}
 }
 

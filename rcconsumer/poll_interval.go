@@ -11,7 +11,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"example.com/readcommitted/rcconsumer/internal/notify"
+	"example.com/readcommitted/internal/contexts"
 	"example.com/readcommitted/rcconsumer/internal/partition"
 )
 
@@ -176,7 +176,7 @@ func (t *pollTimer) expired() bool {
 
 func (t *pollTimer) run(ctx context.Context) {
 	for ctx.Err() == nil {
-		notify.Sleep(ctx, t.check(time.Now()), nil)
+		contexts.Sleep(ctx, t.check(time.Now()))
 	}
 }
 

@@ -4,6 +4,8 @@ import (
 	"context"
 	"sync"
 	"time"
+
+	"example.com/readcommitted/internal/contexts"
 )
 
 const (
@@ -26,7 +28,7 @@ func newAwakeClock() *awakeClock { return &awakeClock{readAt: time.Now(), awake:
 
 // run keeps the gaps between readings short. After a suspension any goroutine may run first, so now detects it.
 func (c *awakeClock) run(ctx context.Context) {
-	for sleep(ctx, ctx, clockTick) {
+	for contexts.Sleep(ctx, clockTick) {
 		c.now()
 	}
 }
@@ -57,7 +59,7 @@ func (c *awakeClock) sinceSuspension() time.Duration {
 // sleep returns after d, or once ctx has ended.
 func (c *awakeClock) sleep(ctx context.Context, d time.Duration) {
 	began := c.now()
-	for left := d; left > 0 && sleep(ctx, ctx, left); {
+	for left := d; left > 0 && contexts.Sleep(ctx, left); {
 		left = d - c.since(began)
 	}
 }

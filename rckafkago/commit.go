@@ -12,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"example.com/readcommitted/internal/contexts"
 	"example.com/readcommitted/rcconsumer"
 )
 
@@ -111,12 +112,12 @@ func (c *committer) run(open context.Context) {
 			case <-open.Done():
 			}
 		}
-		if !sleep(open, open, interval-time.Since(began)%interval) {
+		if !contexts.Sleep(open, interval-time.Since(began)%interval) {
 			return
 		}
 		if err := c.flush(running, open); err != nil && open.Err() == nil {
 			c.r.monitor.failed("committing failed, and will be retried", err)
-			sleep(open, open, maxCommitBackoff)
+			contexts.Sleep(open, maxCommitBackoff)
 		}
 	}
 }
@@ -231,7 +232,7 @@ func (c *committer) commit(ctx, retrying context.Context, acks []ack) error {
 		default:
 			c.r.monitor.failed("committing failed, and will be retried", err)
 		}
-		if !sleep(ctx, retrying, backoff) {
+		if !contexts.SleepUnless(ctx, backoff, retrying.Done()) || retrying.Err() != nil {
 			return err
 		}
 	}
@@ -303,17 +304,4 @@ func (c *committer) keepAssigned(acks []ack) []ack {
 
 func (c *committer) logDropped(a ack, err error) {
 	c.r.monitor.failed(fmt.Sprintf("dropping a commit of %s/%d", a.topic, a.partition), fmt.Errorf("offset %d: %w", a.offset, err))
-}
-
-// sleep returns false if either context ends first.
-func sleep(a, b context.Context, d time.Duration) bool {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-		return true
-	case <-a.Done():
-	case <-b.Done():
-	}
-	return false
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/segmentio/kafka-go"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"example.com/readcommitted/internal/contexts"
 	"example.com/readcommitted/rcconsumer"
 )
 
@@ -91,7 +92,7 @@ func (r *Reader) awaitTails(done func(rcconsumer.Position) bool) []rcconsumer.Pa
 			}
 			return lags
 		}
-		if !sleep(r.open, r.open, min(max(time.Since(began)/10, minTailPause), maxTailPause)) {
+		if !contexts.Sleep(r.open, min(max(time.Since(began)/10, minTailPause), maxTailPause)) {
 			return lags
 		}
 	}

@@ -16,6 +16,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"example.com/readcommitted/internal/contexts"
 	"example.com/readcommitted/internal/testkit/kafkatest"
 	"example.com/readcommitted/internal/testkit/servicetest"
 	"example.com/readcommitted/rcworker"
@@ -108,7 +109,7 @@ func BenchmarkQuietPartitions(b *testing.B) {
 				}
 				return err
 			}
-			db := onRoundTrip(poolConfig(b, bankOn(b, c, topic).url), func() { pause(b.Context(), 2*time.Millisecond) })
+			db := onRoundTrip(poolConfig(b, bankOn(b, c, topic).url), func() { contexts.Sleep(b.Context(), 2*time.Millisecond) })
 			sink, err := New(db, Config[pgx.Tx]{Apply: apply, Concurrency: concurrency}, append(c.Options(),
 				kgo.ConsumeTopics(topic), kgo.ConsumerGroup(kafkatest.Name(b)), kgo.ConsumeStartOffset(kgo.NewOffset().AtEnd()))...)
 			require.NoError(b, err)
@@ -120,7 +121,7 @@ func BenchmarkQuietPartitions(b *testing.B) {
 
 			began := time.Now()
 			for i := range int32(seconds * quietPartitions) {
-				pause(ctx, time.Until(began.Add(time.Duration(i)*time.Second/quietPartitions)))
+				contexts.Sleep(ctx, time.Until(began.Add(time.Duration(i)*time.Second/quietPartitions)))
 				producer.Produce(ctx, &kgo.Record{Topic: topic, Partition: i % quietPartitions}, nil)
 			}
 			servicetest.Await(b, "all records", func() bool { return sink.Stats().Handled == seconds*quietPartitions })

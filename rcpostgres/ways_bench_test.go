@@ -15,6 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"example.com/readcommitted/internal/contexts"
 	"example.com/readcommitted/internal/testkit/servicetest"
 )
 
@@ -74,7 +75,7 @@ func BenchmarkWaysToWrite(b *testing.B) {
 					server.Exec("TRUNCATE kafka_offsets, orders")
 					db := poolConfig(b, servicetest.URL(server))
 					if roundTrip > 0 {
-						onRoundTrip(db, func() { pause(b.Context(), roundTrip) })
+						onRoundTrip(db, func() { contexts.Sleep(b.Context(), roundTrip) })
 					}
 					sink, err := way.newSink(db, kgo.ConsumerGroup("g"), kgo.ConsumeTopics("orders"))
 					require.NoError(b, err)

@@ -10,6 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"example.com/readcommitted/rcworker/internal/detach"
+	"example.com/readcommitted/rcworker/internal/lettertrim"
 )
 
 // The headers that follow a dead letter's own, in this order. Their values are text. If the broker
@@ -26,12 +27,9 @@ const (
 	HeaderError     = "rcworker.error" // at most 1,024 bytes
 )
 
-const (
-	originHeaders = 3
-	allHeaders    = 6
-	maxErrorBytes = 1024
-)
+const maxErrorBytes = 1024
 
+// headersOf returns the headers in the order that package lettertrim expects.
 func headersOf(failure *HandlerError, group string) []kgo.RecordHeader {
 	number := func(n int64) []byte { return strconv.AppendInt(nil, n, 10) }
 	text := strings.ToValidUTF8(failure.Err.Error(), "?")
@@ -62,7 +60,7 @@ func originOf(letter *kgo.Record) (origin, bool) {
 	for first >= 0 && letter.Headers[first].Key != HeaderTopic { // a producer's hook may have added later ones
 		first--
 	}
-	if first < 0 || len(letter.Headers)-first < allHeaders {
+	if first < 0 || len(letter.Headers)-first < lettertrim.AddedHeaders {
 		return origin{}, false
 	}
 	set := letter.Headers[first:]

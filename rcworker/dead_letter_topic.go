@@ -11,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"example.com/readcommitted/internal/contexts"
 	"example.com/readcommitted/internal/kgovalue"
 )
 
@@ -27,7 +28,7 @@ const (
 func (d *deadLetterWriter) checkTopic(ctx context.Context) error {
 	topic := kmsg.NewMetadataRequestTopic()
 	topic.Topic = &d.topic
-	for refusals := 0; ctx.Err() == nil; sleep(ctx, topicCheckInterval) {
+	for refusals := 0; ctx.Err() == nil; contexts.Sleep(ctx, topicCheckInterval) {
 		req := kmsg.NewPtrMetadataRequest()
 		req.Topics = []kmsg.MetadataRequestTopic{topic}
 		req.AllowAutoTopicCreation = kgovalue.AllowAutoTopicCreation.Of(d.client)
@@ -53,7 +54,7 @@ func (d *deadLetterWriter) checkTopic(ctx context.Context) error {
 // A purge restarts the producer's sequence numbers. A log that has seen them before, as after a return to the first
 // cluster, discards such a batch as a duplicate, and acknowledges it with its old offset. The end offsets reveal that.
 func (d *deadLetterWriter) reopenTopic(ctx context.Context) error {
-	for ; ctx.Err() == nil; sleep(ctx, topicCheckInterval) {
+	for ; ctx.Err() == nil; contexts.Sleep(ctx, topicCheckInterval) {
 		if err := d.checkTopic(ctx); err != nil {
 			return err
 		}

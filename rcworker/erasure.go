@@ -9,6 +9,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"example.com/readcommitted/internal/contexts"
 	"example.com/readcommitted/internal/progress"
 	"example.com/readcommitted/rcworker/internal/tracker"
 )
@@ -46,7 +47,7 @@ func (w *Worker) eraseDescriptions(ctx context.Context) {
 		}
 		if err := errors.Join(errs...); err != nil && ctx.Err() == nil {
 			w.log.warn("partitions wait for a commit that erases the metadata of IsolateKeys", "err", err)
-			sleep(ctx, commitBackoff)
+			contexts.Sleep(ctx, commitBackoff)
 			signal(w.erasureDue)
 		}
 	}

@@ -49,7 +49,7 @@ type output struct {
 
 func (ow *outputWatcher) newOutput(ctx context.Context, r *kgo.Record, via route) *output {
 	o := &output{record: r, ctx: cmp.Or(ctx, context.Background()), watcher: ow, cancellations: ow.cancellations.Load(), route: via}
-	if call, ok := o.ctx.Value(outputsKey{}).(*callContext); ok && call.w.transactor == nil { // a transform waits for no ledger
+	if call, ok := o.ctx.Value(callKey{}).(*callContext); ok && call.w.transactor == nil { // a transform waits for no ledger
 		o.call = call
 	}
 	return o

@@ -19,6 +19,7 @@ import (
 
 	"example.com/readcommitted/cmd/rcc/internal/checkreport"
 	"example.com/readcommitted/cmd/rcc/internal/cli"
+	"example.com/readcommitted/internal/contexts"
 	"example.com/readcommitted/internal/localkafka"
 	"example.com/readcommitted/internal/testkit/kafkatest"
 )
@@ -139,7 +140,7 @@ func (o *operator) systemctl(action string) {
 		require.NoError(o.t, o.host.Stop(o.t.Context()))
 		return
 	}
-	cli.Sleep(o.t.Context(), *guideOutage)
+	contexts.Sleep(o.t.Context(), *guideOutage)
 	require.NoError(o.t, o.host.Start(o.t.Context()))
 }
 

@@ -12,6 +12,7 @@ import (
 
 	"example.com/readcommitted/conformance/internal/model"
 	"example.com/readcommitted/internal/broker"
+	"example.com/readcommitted/internal/contexts"
 )
 
 const (
@@ -196,8 +197,8 @@ func (a *auditor) locate(ctx context.Context) error {
 		if lso > r.From+(r.Until-r.From)/2 || lso >= r.Until || time.Since(began) > heldBackWait {
 			return a.claimStable(ctx, min(lso, high), lso, request, nil)
 		}
-		if err := sleep(ctx, retryBackoff); err != nil {
-			return err
+		if !contexts.Sleep(ctx, retryBackoff) {
+			return ctx.Err()
 		}
 	}
 }

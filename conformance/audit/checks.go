@@ -10,6 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"example.com/readcommitted/conformance/internal/model"
+	"example.com/readcommitted/internal/contexts"
 )
 
 // claim is a read_committed response's statement that a batch is delivered or
@@ -194,11 +195,11 @@ func (a *auditor) checkBatches(ctx context.Context, log *model.Log, r *response)
 		if repeated {
 			return a.reportResponse(ctx, v, a.repeatViolation(ctx, r.spec, v, check))
 		}
-		err := sleep(ctx, time.Second)
-		if err == nil {
-			r, err = a.fetchChecked(ctx, r.spec, allowEmpty)
+		if !contexts.Sleep(ctx, time.Second) {
+			return ctx.Err()
 		}
-		if err != nil {
+		var err error
+		if r, err = a.fetchChecked(ctx, r.spec, allowEmpty); err != nil {
 			return err
 		}
 	}

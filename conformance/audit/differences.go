@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"example.com/readcommitted/conformance/internal/model"
+	"example.com/readcommitted/internal/contexts"
 )
 
 const differentRecords = "consumers get different records, depending on the replica that serves them"
@@ -110,8 +111,8 @@ func (c *comparison) awaitLSO(ctx context.Context, l, ahead *replicaLog, want in
 		case r.HighWatermark < high && time.Since(began) > l.options.Timeout:
 			return &replicaError{l, fmt.Errorf("its high watermark stays below %d", high)}
 		}
-		if err := sleep(ctx, retryBackoff); err != nil {
-			return err
+		if !contexts.Sleep(ctx, retryBackoff) {
+			return ctx.Err()
 		}
 	}
 }

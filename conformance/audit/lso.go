@@ -8,6 +8,7 @@ import (
 
 	"example.com/readcommitted/conformance/internal/model"
 	"example.com/readcommitted/internal/broker"
+	"example.com/readcommitted/internal/contexts"
 )
 
 // stuckLSOTimeout is how long the LSO may lag behind the markers.
@@ -175,8 +176,8 @@ func (a *auditor) checkLSOAdvances(ctx context.Context) error {
 		}
 		a.lso = r.LastStableOffset
 		if a.lso == lso {
-			if err := sleep(ctx, retryBackoff); err != nil {
-				return err
+			if !contexts.Sleep(ctx, retryBackoff) {
+				return ctx.Err()
 			}
 		}
 	}

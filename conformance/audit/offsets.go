@@ -9,6 +9,7 @@ import (
 
 	"example.com/readcommitted/conformance/internal/model"
 	"example.com/readcommitted/internal/broker"
+	"example.com/readcommitted/internal/contexts"
 )
 
 // listOffset returns the leader's earliest or latest offset.
@@ -37,8 +38,8 @@ func (s *source) fetchAtEnd(ctx context.Context) (*response, error) {
 		case attempt == maxRereads:
 			return nil, fmt.Errorf("the replica's log does not reach the high watermark %d", high)
 		}
-		if err := sleep(ctx, retryBackoff); err != nil {
-			return nil, err
+		if !contexts.Sleep(ctx, retryBackoff) {
+			return nil, ctx.Err()
 		}
 	}
 }

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"example.com/readcommitted/conformance/internal/model"
+	"example.com/readcommitted/internal/contexts"
 )
 
 // repeatWaits precede the repetitions of a request. Responses can stay wrong for as long as the cleaner swaps segments.
@@ -22,8 +23,8 @@ type repetition func() (wrong bool, err error)
 // persists reports whether the response is wrong after each of the waits.
 func (again repetition) persists(ctx context.Context, waits []time.Duration) (bool, error) {
 	for _, wait := range waits {
-		if err := sleep(ctx, wait); err != nil {
-			return false, err
+		if !contexts.Sleep(ctx, wait) {
+			return false, ctx.Err()
 		}
 		if wrong, err := again(); err != nil || !wrong {
 			return false, err

@@ -13,6 +13,7 @@ import (
 
 	"example.com/readcommitted/conformance/internal/model"
 	"example.com/readcommitted/internal/broker"
+	"example.com/readcommitted/internal/contexts"
 )
 
 const (
@@ -119,7 +120,7 @@ func (s *source) retry(parent context.Context, to target, name string, request f
 			last = err
 		}
 		retriable := s.isRetriable(err) || (errors.Is(err, errUnexplained) && s.mayRetryUnexplained(began))
-		if retriable && sleep(ctx, retryBackoff) == nil {
+		if retriable && contexts.Sleep(ctx, retryBackoff) {
 			if changed := s.refresh(ctx, retryBackoff); changed != nil && !s.isRetriable(changed) {
 				err = changed
 				retriable = false
@@ -152,15 +153,6 @@ func (c *cluster) isRetriable(err error) bool {
 		return false
 	}
 	return kerr.IsRetriable(err) || c.options.IsFatal == nil || !c.options.IsFatal(err)
-}
-
-func sleep(ctx context.Context, d time.Duration) error {
-	select {
-	case <-ctx.Done():
-		return ctx.Err()
-	case <-time.After(d):
-		return nil
-	}
 }
 
 // fetchSpec describes a Fetch request.

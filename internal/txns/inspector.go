@@ -15,6 +15,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"example.com/readcommitted/internal/contexts"
 )
 
 const (
@@ -104,7 +106,7 @@ func (in *Inspector) decide(ctx context.Context, found []Finding) []Finding {
 	observed := time.Now()
 	found = in.recheck(ctx, found)
 	young := func(f Finding) bool { return f.LastStableOffset >= 0 && (f.Verdict == Unknown || f.Age < minAge) }
-	if wait := minAge - time.Since(observed); wait > 0 && slices.ContainsFunc(found, young) && sleep(ctx, wait) {
+	if wait := minAge - time.Since(observed); wait > 0 && slices.ContainsFunc(found, young) && contexts.Sleep(ctx, wait) {
 		found = in.recheck(ctx, found)
 	}
 	if !slices.ContainsFunc(found, func(f Finding) bool { return f.untracked > 0 }) {
@@ -113,7 +115,7 @@ func (in *Inspector) decide(ctx context.Context, found []Finding) []Finding {
 	if in.OnConfirm != nil {
 		in.OnConfirm()
 	}
-	if sleep(ctx, max(minAge, ConfirmAfter-time.Since(observed))) {
+	if contexts.Sleep(ctx, max(minAge, ConfirmAfter-time.Since(observed))) {
 		found = in.confirm(ctx, found)
 	}
 	return found

@@ -12,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"example.com/readcommitted/internal/broker"
+	"example.com/readcommitted/internal/contexts"
 )
 
 // query selects open transactions.
@@ -29,7 +30,7 @@ func (in *Inspector) observe(ctx context.Context, q query) ([]Finding, error) {
 	for range maxAttempts - 1 {
 		q.scope = partitionsOf(found, retriable)
 		q.progress = nil
-		if len(q.scope) == 0 || !sleep(ctx, retryBackoff) {
+		if len(q.scope) == 0 || !contexts.Sleep(ctx, retryBackoff) {
 			break
 		}
 		if again, err := in.observeOnce(ctx, q); err == nil {
@@ -178,7 +179,7 @@ func (l *leader) endOffsets(ctx context.Context, batch []ledPartition, isolation
 func (in *Inspector) lastStableOffset(ctx context.Context, tp TopicPartition) (int64, error) {
 	for attempt := 1; ; attempt++ {
 		lso, err := in.lastStableOffsetOnce(ctx, tp)
-		if !broker.IsRetriable(err) || attempt == maxAttempts || !sleep(ctx, retryBackoff) {
+		if !broker.IsRetriable(err) || attempt == maxAttempts || !contexts.Sleep(ctx, retryBackoff) {
 			return lso, err
 		}
 	}

@@ -13,6 +13,7 @@ import (
 
 	"example.com/readcommitted/batchdecode"
 	"example.com/readcommitted/internal/broker"
+	"example.com/readcommitted/internal/contexts"
 	"example.com/readcommitted/internal/pass"
 )
 
@@ -130,7 +131,7 @@ func (r *logReader) fetch(ctx context.Context, leader int32, cursors []*logCurso
 
 	fetched, err := r.send(ctx, leader, req)
 	*r.left -= int64(fetched.Bytes)
-	sleep(ctx, fetched.Throttle)
+	contexts.Sleep(ctx, fetched.Throttle)
 	if fetched.Throttled() {
 		r.size = max(firstReadBytes, r.size/4) // Kafka refuses a response that exceeds the quota's window
 		return

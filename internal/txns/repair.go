@@ -13,6 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"example.com/readcommitted/internal/broker"
+	"example.com/readcommitted/internal/contexts"
 )
 
 // End rechecks a hanging transaction and writes a marker that [Proof.Refusal] allows. It refuses
@@ -159,7 +160,7 @@ func (in *Inspector) Terminate(ctx context.Context, t Transaction) (Transaction,
 				return current, err
 			}
 		}
-		sleep(ctx, retryBackoff)
+		contexts.Sleep(ctx, retryBackoff)
 		var err error
 		if current, err = in.Describe(ctx, t.ID); err != nil {
 			return t, fmt.Errorf("the abort was requested, but its outcome is unknown: %w", cmp.Or(ctx.Err(), err))

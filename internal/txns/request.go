@@ -123,12 +123,3 @@ func eachBroker[T Finding | Transaction | followerState | string](brokers []int3
 	wg.Wait()
 	return all, first
 }
-
-// sleep reports whether d passed before ctx ended.
-func sleep(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-time.After(d):
-	case <-ctx.Done():
-	}
-	return ctx.Err() == nil
-}

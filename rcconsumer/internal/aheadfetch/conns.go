@@ -8,6 +8,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"example.com/readcommitted/internal/contexts"
 	"example.com/readcommitted/rcconsumer/internal/kgoopt"
 	"example.com/readcommitted/rcconsumer/internal/neighbour"
 	"example.com/readcommitted/rcconsumer/internal/notify"
@@ -175,7 +176,7 @@ func (cs *connSet) keep(ctx context.Context) {
 			}
 		case keeperWaits:
 		}
-		notify.Sleep(ctx, wait, cs.wake)
+		contexts.SleepUnless(ctx, wait, cs.wake)
 	}
 }
 

@@ -5,6 +5,7 @@ import (
 	"sync"
 	"time"
 
+	"example.com/readcommitted/internal/contexts"
 	"example.com/readcommitted/rcconsumer/internal/notify"
 )
 
@@ -77,7 +78,7 @@ func (t *Throttles) Acquire(ctx context.Context, broker int32, urgent bool) (rel
 		if acquired {
 			return func() { t.release(e) }
 		}
-		notify.Sleep(ctx, wait, e.freed)
+		contexts.SleepUnless(ctx, wait, e.freed)
 	}
 	return func() {}
 }

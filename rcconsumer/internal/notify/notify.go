@@ -3,7 +3,6 @@
 package notify
 
 import (
-	"context"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -23,20 +22,6 @@ func Clear(wake <-chan struct{}) {
 	select {
 	case <-wake:
 	default:
-	}
-}
-
-// Sleep blocks until d elapses, ctx is done or wake is signalled. wake may be nil.
-func Sleep(ctx context.Context, d time.Duration, wake <-chan struct{}) {
-	if d <= 0 {
-		return
-	}
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-ctx.Done():
-	case <-wake:
-	case <-t.C:
 	}
 }
 

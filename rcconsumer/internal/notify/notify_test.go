@@ -7,6 +7,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"example.com/readcommitted/internal/contexts"
 	"example.com/readcommitted/internal/testkit/bubble"
 )
 
@@ -15,15 +16,15 @@ func TestSleepEndsOnSignalTimeoutOrCancel(t *testing.T) {
 		wake, start := make(chan struct{}, 1), time.Now()
 		Signal(wake)
 		Signal(wake)
-		Sleep(t.Context(), time.Hour, wake)
+		contexts.SleepUnless(t.Context(), time.Hour, wake)
 		require.Zero(t, time.Since(start))
 
-		Sleep(t.Context(), time.Second, wake)
+		contexts.SleepUnless(t.Context(), time.Second, wake)
 		require.Equal(t, time.Second, time.Since(start), "two signals cause one wakeup")
 
 		ctx, cancel := context.WithCancel(t.Context())
 		cancel()
-		Sleep(ctx, time.Hour, nil)
+		contexts.SleepUnless(ctx, time.Hour, nil)
 		require.Equal(t, time.Second, time.Since(start))
 	})
 }

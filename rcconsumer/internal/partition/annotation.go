@@ -2,7 +2,8 @@ package partition
 
 import "example.com/readcommitted/rcconsumer/internal/kgoopt"
 
-// annotation is the function of the latest mark, which sets the metadata of the partition's commits.
+// annotation is the pre-commit function of the latest marked record, from kgo.PreCommitFnContext. It runs just before each
+// commit of the partition, and sets that commit's metadata.
 type annotation struct {
 	fn kgoopt.PreCommitFn // nil if that mark had none, and after a seek or a backward reset
 	// revision counts the marks that had one. committed is its value at the selection of the latest commit.

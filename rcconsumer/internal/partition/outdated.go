@@ -43,10 +43,10 @@ func (p *State) Outdate() {
 func (p *State) OutdateIfDeferred() {
 	p.lockPassive()
 	defer p.unlock()
-	p.outdateIfHeldLocked()
+	p.outdateIfDeferredLocked()
 }
 
-func (p *State) outdateIfHeldLocked() {
+func (p *State) outdateIfDeferredLocked() {
 	if p.fetcher != nil && p.fetcher.Deferred() {
 		// Responses skip a parked partition, so it would stay outdated.
 		p.unparkLocked()

@@ -147,7 +147,7 @@ func (p *State) Route() {
 
 	if p.fetcher != nil && p.fetcher != f {
 		// The new fetcher does not know of the deferred request, so CaughtUp would trust an old end offset.
-		p.outdateIfHeldLocked()
+		p.outdateIfDeferredLocked()
 		p.fetcher.Remove(p)
 	}
 	p.fetcher = f

@@ -15,9 +15,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"example.com/readcommitted/internal/broker"
+	"example.com/readcommitted/internal/contexts"
 	"example.com/readcommitted/internal/kgovalue"
 	"example.com/readcommitted/rcconsumer/internal/kgoopt"
-	"example.com/readcommitted/rcconsumer/internal/notify"
 	"example.com/readcommitted/rcconsumer/internal/topicid"
 )
 
@@ -247,7 +247,7 @@ func (c *coordinator) retry(ctx context.Context, key kmsg.Key, attempt func() er
 		if limit := retryTimeout(c.cl, key); limit > 0 && time.Since(began) >= limit {
 			return err
 		}
-		notify.Sleep(ctx, delay, c.cl.Context().Done())
+		contexts.SleepUnless(ctx, delay, c.cl.Context().Done())
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}

@@ -15,9 +15,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"example.com/readcommitted/internal/broker"
+	"example.com/readcommitted/internal/contexts"
 	"example.com/readcommitted/internal/kgovalue"
 	"example.com/readcommitted/rcconsumer/internal/kgoopt"
-	"example.com/readcommitted/rcconsumer/internal/notify"
 )
 
 // Producer owns a session's transactional ID.
@@ -392,7 +392,7 @@ func (p *Producer) confirm(ctx context.Context, err error) error {
 // repeats it after other retriable errors.
 func (p *Producer) resend(ctx context.Context, try kgo.TransactionEndTry, err error, codes ...error) error {
 	for tries := 1; isOneOf(err, codes...) || (broker.IsRetriable(err) && !broker.IsRetriableAtStart(err)); tries++ {
-		notify.Sleep(ctx, retryBackoff(p.cl, tries), p.cl.Context().Done())
+		contexts.SleepUnless(ctx, retryBackoff(p.cl, tries), p.cl.Context().Done())
 		if ctx.Err() != nil {
 			return fmt.Errorf("%w; the last response was %v", ctx.Err(), err) //nolint:errorlint // it is not a result
 		}
@@ -488,7 +488,7 @@ func (p *Producer) commitIdle(ctx context.Context, offsets Offsets) (err error) 
 	// abort. So wait out an outage of the coordinator here.
 	failure := p.abort(ctx)
 	for isUnavailable(failure) && ctx.Err() == nil {
-		notify.Sleep(ctx, time.Second, nil)
+		contexts.Sleep(ctx, time.Second)
 		failure = p.abort(ctx)
 	}
 	if failure != nil {

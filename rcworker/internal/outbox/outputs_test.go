@@ -1,6 +1,7 @@
 package outbox
 
 import (
+	"slices"
 	"testing"
 	"time"
 
@@ -19,10 +20,13 @@ func TestOutputsSurvivePacking(t *testing.T) {
 	o := Pack([]*kgo.Record{&want[0], &want[1], &want[2]}, nil)
 	want[2].Timestamp = now
 	require.Equal(t, want, o.Unpack(nil, now))
-	require.False(t, o.OmitHeaders(1), "it is no dead letter")
+	_, trimmed := o.TrimLetter(false)
+	require.False(t, trimmed, "it is no dead letter")
 
-	dead := PackDeadLetter(&want[0])
-	require.True(t, dead.OmitHeaders(2))
-	require.False(t, dead.OmitHeaders(2))
-	require.Equal(t, headers[:1], dead.Unpack(nil, now)[0].Headers)
+	letter := PackDeadLetter(&kgo.Record{Headers: slices.Repeat(headers, 3)})
+	var kept []int
+	for trimmed = true; trimmed; _, trimmed = letter.TrimLetter(false) {
+		kept = append(kept, len(letter.Unpack(nil, now)[0].Headers))
+	}
+	require.Equal(t, []int{9, 6, 3}, kept)
 }

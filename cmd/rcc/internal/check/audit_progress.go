@@ -7,6 +7,7 @@ import (
 
 	"example.com/readcommitted/cmd/rcc/internal/cli"
 	"example.com/readcommitted/conformance/audit"
+	"example.com/readcommitted/internal/contexts"
 )
 
 const (
@@ -36,7 +37,7 @@ func (p *auditProgress) start(ctx context.Context, orLines bool) (stop func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	var logging sync.WaitGroup
 	logging.Go(func() {
-		for interval := minProgressInterval; cli.Sleep(ctx, interval); interval = min(2*interval, maxProgressInterval) {
+		for interval := minProgressInterval; contexts.Sleep(ctx, interval); interval = min(2*interval, maxProgressInterval) {
 			p.log()
 		}
 	})

@@ -15,6 +15,7 @@ import (
 	"example.com/readcommitted/cmd/rcc/internal/checkreport"
 	"example.com/readcommitted/cmd/rcc/internal/cli"
 	"example.com/readcommitted/conformance"
+	"example.com/readcommitted/internal/contexts"
 	"example.com/readcommitted/internal/escape"
 )
 
@@ -150,7 +151,7 @@ func (p *runProgress) start() {
 
 // explainWait reports a missing coordinator, for which a run waits a minute before its first scenario.
 func (p *runProgress) explainWait(ctx context.Context, config conformance.Config) {
-	if !cli.Sleep(ctx, coordinatorStartTime) {
+	if !contexts.Sleep(ctx, coordinatorStartTime) {
 		return
 	}
 	admin, err := kadm.NewOptClient(config.Options...)

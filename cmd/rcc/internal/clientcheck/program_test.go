@@ -14,7 +14,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"example.com/readcommitted/cmd/rcc/internal/cli"
+	"example.com/readcommitted/internal/contexts"
 	"example.com/readcommitted/internal/testkit/kafkatest"
 )
 
@@ -99,7 +99,7 @@ func (q quirks) consume() (exitCode int) {
 		if q.has("logs responses") && fetches.NumRecords() > 0 {
 			fmt.Fprintln(os.Stderr, "DEBUG RCC0Z RCC1Z RCC2Z RCC3Z RCC4Z")
 		}
-		if (q.has("logs responses") || q.has("handles late")) && fetches.NumRecords() > 0 && !cli.Sleep(ctx, 300*time.Millisecond) {
+		if (q.has("logs responses") || q.has("handles late")) && fetches.NumRecords() > 0 && !contexts.Sleep(ctx, 300*time.Millisecond) {
 			return 0
 		}
 		for _, r := range fetches.Records() {

@@ -8,6 +8,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"example.com/readcommitted/cmd/rcc/internal/cli"
+	"example.com/readcommitted/internal/contexts"
 	"example.com/readcommitted/internal/txns"
 )
 
@@ -40,7 +41,7 @@ func (b *blockedReporter) watch(ctx context.Context, src source) (stop func()) {
 	var wg sync.WaitGroup
 	wg.Go(func() {
 		inspected := make(map[txns.TopicPartition]time.Time)
-		for cli.Sleep(ctx, time.Second) {
+		for contexts.Sleep(ctx, time.Second) {
 			var scope []txns.TopicPartition
 			for _, l := range src.Lag() {
 				tp := txns.TopicPartition{Topic: l.Topic, Partition: l.Partition}

@@ -10,6 +10,7 @@ import (
 
 	"example.com/readcommitted/cmd/rcc/internal/cli"
 	"example.com/readcommitted/cmd/rcc/internal/leader"
+	"example.com/readcommitted/internal/contexts"
 	"example.com/readcommitted/internal/kgovalue"
 	"example.com/readcommitted/rcconsumer"
 )
@@ -46,7 +47,7 @@ func (f *follower) watch(ctx context.Context, spec readSpec, ranges []offsetRang
 	ctx, cancel := context.WithCancel(ctx)
 	var wg sync.WaitGroup
 	wg.Go(func() {
-		for cli.Sleep(ctx, min(maxAge, followInterval)) {
+		for contexts.Sleep(ctx, min(maxAge, followInterval)) {
 			// A topic that fails has no partitions here. The consumer reports its failure, and the next request retries it.
 			for name, topic := range f.leaders.Describe(ctx, whole...) {
 				for ; int(counts[name]) < len(topic.Partitions); counts[name]++ {

@@ -16,6 +16,7 @@ import (
 	"example.com/readcommitted/cmd/rcc/internal/cli"
 	"example.com/readcommitted/cmd/rcc/internal/leader"
 	"example.com/readcommitted/internal/broker"
+	"example.com/readcommitted/internal/contexts"
 	"example.com/readcommitted/internal/markerwait"
 	"example.com/readcommitted/internal/pass"
 	"example.com/readcommitted/rcconsumer"
@@ -159,7 +160,7 @@ func (f *lastFinder) showProgress(ctx context.Context, total int64) (stop func()
 	var wg sync.WaitGroup
 	wg.Go(func() {
 		var bar *cli.ProgressBar
-		for elapsed := tick; cli.Sleep(ctx, tick); elapsed += tick {
+		for elapsed := tick; contexts.Sleep(ctx, tick); elapsed += tick {
 			if elapsed == tick {
 				bar = f.app.NewProgressBar(total, "offsets searched")
 			}

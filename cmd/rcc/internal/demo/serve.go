@@ -8,6 +8,7 @@ import (
 	"math"
 
 	"example.com/readcommitted/cmd/rcc/internal/cli"
+	"example.com/readcommitted/internal/contexts"
 )
 
 const (
@@ -77,7 +78,7 @@ func serve(ctx context.Context, a *cli.App, o options) error {
 		return err
 	}
 	failing := false
-	for cli.Sleep(ctx, tickInterval) {
+	for contexts.Sleep(ctx, tickInterval) {
 		err := orders.tick(ctx)
 		if err != nil && !failing && ctx.Err() == nil {
 			a.Warnf("%s; continuing with a new producer", cli.OneLine(err.Error()))

@@ -18,6 +18,7 @@ import (
 	"example.com/readcommitted/cmd/rcc/internal/lag"
 	"example.com/readcommitted/cmd/rcc/internal/leader"
 	"example.com/readcommitted/internal/broker"
+	"example.com/readcommitted/internal/contexts"
 	"example.com/readcommitted/internal/txns"
 )
 
@@ -90,7 +91,7 @@ func (e *exporter) run(ctx context.Context, seeds []string) error {
 		if err := e.publish(&c); err != nil {
 			return err
 		}
-		cli.Sleep(ctx, max(minInterval, e.interval-time.Since(c.began)))
+		contexts.Sleep(ctx, max(minInterval, e.interval-time.Since(c.began)))
 	}
 	return nil
 }

@@ -18,6 +18,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"example.com/readcommitted/cmd/rcc/internal/cli"
+	"example.com/readcommitted/internal/contexts"
 )
 
 const help = `Show the lag of consumer groups at read_committed, whichever client they use.
@@ -272,7 +273,7 @@ func noteTimeout(ctx context.Context, a *cli.App) (stop func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	var wg sync.WaitGroup
 	wg.Go(func() {
-		for cli.Sleep(ctx, timeoutCheckInterval) {
+		for contexts.Sleep(ctx, timeoutCheckInterval) {
 			a.WarnUnreachable()
 			if a.TakeTimeout() {
 				a.Warnf("waiting: the next report is late: %s", cli.TimeoutHint)

@@ -14,6 +14,7 @@ import (
 	"example.com/readcommitted/cmd/rcc/internal/cli"
 	"example.com/readcommitted/cmd/rcc/internal/leader"
 	"example.com/readcommitted/internal/broker"
+	"example.com/readcommitted/internal/contexts"
 )
 
 const listBackoff = 250 * time.Millisecond
@@ -78,7 +79,7 @@ func listGroups(ctx context.Context, leaders *leader.Client) (l listing, err err
 				return l, nil
 			}
 		}
-		if time.Since(began) >= retryTimeout || !cli.Sleep(ctx, listBackoff) {
+		if time.Since(began) >= retryTimeout || !contexts.Sleep(ctx, listBackoff) {
 			return l, cli.WrapRequestError("listing groups", cmp.Or(ctx.Err(), timeout, onlyTimeout(brokersErr), errCoordinatorsMove))
 		}
 		brokers, brokersErr = listBrokers(ctx, leaders.Kgo)

@@ -18,6 +18,7 @@ import (
 
 	"example.com/readcommitted/cmd/rcc/internal/cli"
 	"example.com/readcommitted/internal/broker"
+	"example.com/readcommitted/internal/contexts"
 )
 
 const (
@@ -68,7 +69,7 @@ func (c *Client) retry(ctx context.Context, partitions []*Partition, send func(n
 			c.OnStall(pending[i])
 		}
 		began := time.Now()
-		cli.Sleep(ctx, backoff)
+		contexts.Sleep(ctx, backoff)
 		c.Refresh(ctx, pending)
 		pending = slices.DeleteFunc(pending, func(p *Partition) bool {
 			p.stalled += time.Since(began)

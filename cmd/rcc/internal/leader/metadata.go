@@ -13,6 +13,7 @@ import (
 
 	"example.com/readcommitted/cmd/rcc/internal/cli"
 	"example.com/readcommitted/internal/broker"
+	"example.com/readcommitted/internal/contexts"
 )
 
 // OffsetsTopic holds the commits of consumer groups.
@@ -75,7 +76,7 @@ func (c *Client) Describe(ctx context.Context, names ...string) Topics {
 			}
 		}
 		names = again
-		if len(names) > 0 && (time.Since(began) >= c.RetryTimeout || !cli.Sleep(ctx, backoff)) {
+		if len(names) > 0 && (time.Since(began) >= c.RetryTimeout || !contexts.Sleep(ctx, backoff)) {
 			break
 		}
 	}
