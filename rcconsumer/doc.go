@@ -86,6 +86,15 @@
 // outcome has its own connections, and a process makes it once for each transaction. It also
 // reads the partition again up to the producer's next marker, for at most 128 MiB.
 //
+// # A restored topic
+//
+// A topic that was restored from another cluster's files can have the ID and epoch of a local producer, whose history
+// would give a wrong outcome. So a local transaction counts as a proof only if it ended no more than an hour before the
+// records' timestamp, and no more than 5 s after the producer's next marker in the topic. One that happens to end in that
+// span gives a wrong outcome, and records with old timestamps widen the span. For such a topic, state the outcome in
+// RCCONSUMER_OUTCOMES. For records that are dated in the future, the time of that next marker replaces their timestamp.
+// Until it is written, they have no proof.
+//
 // # Rare faults of a broker
 //
 //   - A corrupt batch precedes the marker of an omitted transaction: its records leak, except with [RequireMarkers].

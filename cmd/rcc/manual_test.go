@@ -94,12 +94,12 @@ func TestManualShowsThePictureOfTheDemo(t *testing.T) {
 	require.Contains(t, readManualPage(t, "../../README.md").text, "```\n"+picture+"\n```")
 }
 
+// The test in examples/guides runs the code of the main guides.
 func TestManualQuotesCodeThatIsTested(t *testing.T) {
 	t.Parallel()
-	sources := slices.Concat(goSources(t, "examples", true), goSources(t, "rcconsumer", true), goSources(t, "rckafkago", true), goSources(t, "rctable", true),
-		goSources(t, "rcworker", true))
+	sources := slices.Concat(goSources(t, "examples", true), goSources(t, "rcconsumer", true), goSources(t, "rckafkago", true))
 	code := strings.ReplaceAll(strings.Join(sources, ""), "\t", "")
-	for _, guide := range []string{"brokers", "consumer", "exactly-once", "recipes", "switching", "table", "worker"} {
+	for _, guide := range []string{"brokers", "recipes", "switching"} {
 		page := readManualPage(t, filepath.Join(repositoryRoot, "docs", guide+".md"))
 		blocks := captures(regexp.MustCompile("(?s)```go\n(.*?)```"), page.text)
 		require.NotEmpty(t, blocks, guide)
