@@ -112,9 +112,12 @@ func TestOptionTablesMatchConsumerSource(t *testing.T) {
 	require.Equal(t, slices.Sorted(maps.Keys(want)), slices.Sorted(maps.Keys(got)))
 }
 
-// readOption returns Name if n is kgovalue.Name.Of, and "" otherwise.
+// readOption returns the name of the kgo option that n reads, or "". Most options are read by kgovalue.Name.Of.
 func readOption(n ast.Node) string {
 	of, ok := n.(*ast.SelectorExpr)
+	if ok && types.ExprString(of) == "kgovalue.ReadsUncommitted" {
+		return "FetchIsolationLevel"
+	}
 	if !ok || of.Sel.Name != "Of" {
 		return ""
 	}
