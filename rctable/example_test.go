@@ -45,7 +45,7 @@ func chargeOrders(ctx context.Context, broker string, articles ...string) error 
 		}
 		price, found, err := prices.Get(string(order.Key))
 		if err != nil {
-			return err // it can pass, so the worker retries
+			return err // the worker retries until the price is readable
 		}
 		if !found {
 			return rcworker.Permanent(errNoPrice)
