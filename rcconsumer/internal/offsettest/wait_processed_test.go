@@ -24,8 +24,8 @@ func follow(t *testing.T, c *rcconsumer.Consumer, pollSize int, each func(*kgo.R
 		for pollSize > 0 && t.Context().Err() == nil {
 			c.PollRecords(t.Context(), pollSize).EachRecord(each)
 		}
-		for r := range c.Records(t.Context()) {
-			if r != nil {
+		for r, err := range c.Records(t.Context()) {
+			if err == nil {
 				each(r)
 			}
 		}
