@@ -44,7 +44,7 @@ func current[V article | float64](ctx context.Context, t table[V], key string) (
 		return value, err
 	}
 	value, found, err := t.Get(key)
-	if err == nil && !found { // an error of Get can pass, so the worker retries it
+	if err == nil && !found { // an error of Get can end, so the worker retries the order
 		err = rcworker.Permanent(errUnknown)
 	}
 	return value, err
