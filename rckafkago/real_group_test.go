@@ -66,8 +66,7 @@ func (g *mixedGroup) join(name string, open constructor, balancer kafka.GroupBal
 		MaxWait:        readerMaxWait, HeartbeatInterval: 100 * time.Millisecond, SessionTimeout: 6 * time.Second, JoinGroupBackoff: 250 * time.Millisecond,
 	}
 	if g.cluster.Fake() != nil {
-		config.MaxWait = 100 * time.Millisecond
-		config.HeartbeatInterval = 10 * time.Millisecond
+		config.Dialer = &kafka.Dialer{DialFunc: g.cluster.Dial}
 	}
 	returned := map[location]bool{}
 	g.mu.Lock()
@@ -206,28 +205,28 @@ func TestRealMixedGroup(t *testing.T) {
 }
 
 // The leader must learn the racks of members and of brokers, whichever kind it is. The member in
-// the brokers' rack then gets the odd partition.
+// the brokers' rack then gets the odd partition. On the real clock, a busy machine can expire a member's
+// session, and the other member then reads all partitions.
 func TestMixedGroupWithRackAffinity(t *testing.T) {
-	t.Parallel()
 	const kfakeRack = "krack"
 	kinds := map[string]constructor{"old": oldReader, "new": newReader}
 	for leader, follower := range map[string]string{"old": "new", "new": "old"} {
 		for _, near := range []string{leader, follower} {
 			t.Run(leader+" leads and "+near+" is near", func(t *testing.T) {
-				t.Parallel()
-				const partitions = 3
-				c := kafkatest.Fake(t, kafkatest.Config{})
-				g, racks := newMixedGroup(t, c, partitions), map[string]string{"old": "far", "new": "far"}
-				racks[near] = kfakeRack
-				for _, name := range []string{leader, follower} {
-					g.join(name, kinds[name], kafka.RackAffinityGroupBalancer{Rack: racks[name]}, kafka.ReadCommitted)
-					g.waitLeader(leader)
-				}
-				for partition := range int32(partitions) {
-					c.Produce(t, g.topic, partition, kafkatest.Values("v"))
-				}
-				g.wait("two records from "+near+" and one from the other", func() bool {
-					return len(g.returned[near]) == 2 && len(g.returned[leader])+len(g.returned[follower]) == partitions
+				kafkatest.Virtual(t, kafkatest.Config{}, func(t *testing.T, c *kafkatest.Cluster) {
+					const partitions = 3
+					g, racks := newMixedGroup(t, c, partitions), map[string]string{"old": "far", "new": "far"}
+					racks[near] = kfakeRack
+					for _, name := range []string{leader, follower} {
+						g.join(name, kinds[name], kafka.RackAffinityGroupBalancer{Rack: racks[name]}, kafka.ReadCommitted)
+						g.waitLeader(leader)
+					}
+					for partition := range int32(partitions) {
+						c.Produce(t, g.topic, partition, kafkatest.Values("v"))
+					}
+					g.wait("two records from "+near+" and one from the other", func() bool {
+						return len(g.returned[near]) == 2 && len(g.returned[leader])+len(g.returned[follower]) == partitions
+					})
 				})
 			})
 		}
