@@ -354,8 +354,8 @@ func TestEvictionsRepeatNoWait(t *testing.T) {
 				r := newReplicaRead(t, env, testnet.Shape{RoundTrip: time.Millisecond})
 				r.add(partitions, log, insideFirstTxn)
 				r.finishPausing(r.consumer(rcconsumer.BufferBytes(buffer), test.opt), 10*time.Millisecond, 100)
-				// Each case takes about 2.1, and varies by 0.1 with the order of goroutines.
-				require.Less(t, r.downloads(), 1.7+3*buffer/float64(r.logBytes)+test.skimmed)
+				// Each case takes about 2.1, and rarely 2.3, by the order of goroutines. A wait that repeats adds a whole download or more.
+				require.Less(t, r.downloads(), 2+3*buffer/float64(r.logBytes)+test.skimmed)
 			})
 		})
 	}
