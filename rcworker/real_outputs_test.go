@@ -4,7 +4,6 @@ package rcworker_test
 
 import (
 	"context"
-	"crypto/rand"
 	"encoding/json"
 	"fmt"
 	"log"
@@ -25,7 +24,10 @@ import (
 	"example.com/readcommitted/rcworker"
 )
 
-const mailerEnv = "RCWORKER_TEST_MAILER"
+const (
+	mailerEnv        = "RCWORKER_TEST_MAILER"
+	largeOutputBytes = 200_000
+)
 
 // mailer is a child process whose handler produces one output, with the input's partition and offset as its key. Its group
 // has the name of its topic.
@@ -41,6 +43,9 @@ type mailer struct {
 	Sync   bool          // it returns the result of ProduceSync
 	Reject bool          // each input becomes a dead letter
 	Replay bool
+
+	LargeEvery int64          // if positive, the inputs at its multiples have outputs of largeOutputBytes
+	User       kafkatest.User // for SCRAM, unless it is zero
 }
 
 func runMailerChild() bool {
@@ -57,30 +62,35 @@ func runMailerChild() bool {
 func (m mailer) run() (err error) {
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM)
 	defer stop()
-	var w *rcworker.Worker
 	cfg := rcworker.Config{Concurrency: 32, Retries: 1, DeadLetterTopic: m.Dead, Handle: func(ctx context.Context, r *kgo.Record) error {
 		ctx, cancel := context.WithTimeout(ctx, time.Minute)
 		defer cancel()
-		output := &kgo.Record{Topic: m.Output, Key: fmt.Append(nil, r.Partition, r.Offset), Value: make([]byte, m.Bytes)}
-		rand.Read(output.Value)
+		output := &kgo.Record{Topic: m.Output, Key: fmt.Append(nil, r.Partition, r.Offset), Value: noise(m.Bytes)}
+		if m.LargeEvery > 0 && r.Offset%m.LargeEvery == 0 {
+			output.Value = noise(largeOutputBytes)
+		}
 		switch err := work(ctx, m.Delay); {
 		case err != nil:
 			return err
 		case m.Reject:
 			return rcworker.Permanent(errHandler)
 		case m.Sync:
-			return w.Consumer().ProduceSync(ctx, output).FirstErr()
+			return rcworker.ProduceSync(ctx, output)
 		default:
 			return rcworker.Produce(ctx, output)
 		}
 	}}
 	opts := append(slices.Clone(protocols[m.Protocol]), kgo.SeedBrokers(m.Brokers...), kgo.ConsumeTopics(m.Topic), kgo.ConsumerGroup(m.Topic),
 		kgo.ClientID(m.ClientID), kgo.SessionTimeout(m.Session), kgo.HeartbeatInterval(500*time.Millisecond))
+	if m.User.Name != "" {
+		opts = append(opts, kgo.SASL(m.User.SHA256()))
+	}
 	if m.Replay {
 		_, err = rcworker.Replay(ctx, cfg, allWaiting, opts...)
 		return err
 	}
-	if w, err = rcworker.New(cfg, opts...); err != nil {
+	w, err := rcworker.New(cfg, opts...)
+	if err != nil {
 		return err
 	}
 	return w.Run(ctx)
@@ -94,28 +104,39 @@ type mailing struct {
 	log    syncLog             // of all mailers
 }
 
-// withMailing runs a test in a classic group and with KIP-848. The output has one replica.
+// withMailing runs a test in a classic group and with KIP-848.
 func withMailing(t *testing.T, nodes, inputs int, session time.Duration, test func(*testing.T, *mailing)) {
 	t.Helper()
-	for name, protocol := range map[string]int{"classic": 1, "KIP-848": 2} {
+	for name, protocol := range mailingProtocols {
 		t.Run(name, func(t *testing.T) {
-			settings := maps.Clone(shortSessions)
-			settings["group.consumer.session.timeout.ms"] = fmt.Sprint(session.Milliseconds())
-			c := kafkatest.Real(t, kafkatest.Config{Tools: true, Settings: settings, Nodes: nodes, Private: true, Control: true})
-			replicated := kafkatest.TopicConfig{Partitions: realPartitions, Replication: int16(nodes)}
-			p := &pipeline{&service{Cluster: c, t: t, topic: c.Topic(t, replicated)}, c.Topic(t, kafkatest.TopicConfig{Partitions: 1, Replication: 1})}
-			last := map[recordID]bool{}
-			for partition := range int32(realPartitions) {
-				c.Produce(t, p.topic, partition, keyedRecords(inputs/realPartitions-1, inputs, "first"))
-				last[recordID{partition, c.Produce(t, p.topic, partition, batchOf("z"))}] = true
-			}
-			m := &mailing{pipeline: p, inputs: p.oracle(p.topic, last), mailer: mailer{
-				Brokers: c.Addrs(), Topic: p.topic, Output: p.outputTopic, Dead: c.Topic(t, replicated), Protocol: protocol, ClientID: "mailer", Session: session,
-			}}
-			defer func() { t.Log(m.log.String()) }()
-			test(t, m)
+			test(t, newMailing(t, kafkatest.Real(t, mailingCluster(nodes, session)), inputs, protocol, session))
 		})
 	}
+}
+
+var mailingProtocols = map[string]int{"classic": 1, "KIP-848": 2}
+
+func mailingCluster(nodes int, session time.Duration) kafkatest.Config {
+	settings := maps.Clone(shortSessions)
+	settings["group.consumer.session.timeout.ms"] = fmt.Sprint(session.Milliseconds())
+	return kafkatest.Config{Tools: true, Settings: settings, Nodes: nodes, Private: true, Control: true}
+}
+
+// newMailing writes the inputs. The output has one replica.
+func newMailing(t *testing.T, c *kafkatest.Cluster, inputs, protocol int, session time.Duration) *mailing {
+	t.Helper()
+	replicated := kafkatest.TopicConfig{Partitions: realPartitions, Replication: int16(len(c.Addrs()))}
+	p := &pipeline{&service{Cluster: c, t: t, topic: c.Topic(t, replicated)}, c.Topic(t, kafkatest.TopicConfig{Partitions: 1, Replication: 1})}
+	last := map[recordID]bool{}
+	for partition := range int32(realPartitions) {
+		c.Produce(t, p.topic, partition, keyedRecords(inputs/realPartitions-1, inputs, "first"))
+		last[recordID{partition, c.Produce(t, p.topic, partition, batchOf("z"))}] = true
+	}
+	m := &mailing{pipeline: p, inputs: p.oracle(p.topic, last), mailer: mailer{
+		Brokers: c.Addrs(), Topic: p.topic, Output: p.outputTopic, Dead: c.Topic(t, replicated), Protocol: protocol, ClientID: "mailer", Session: session,
+	}}
+	t.Cleanup(func() { t.Log(m.log.String()) })
+	return m
 }
 
 func (m *mailing) start() *exec.Cmd {
@@ -141,11 +162,15 @@ func (m *mailing) commits(ctx context.Context) (byPartition map[int32]int64, sum
 // finishBacklog runs a mailer until all inputs are committed.
 func (m *mailing) finishBacklog() {
 	child := m.start()
+	m.awaitCommits()
+	m.stopChild(child, syscall.SIGTERM)
+}
+
+func (m *mailing) awaitCommits() {
 	kafkatest.WaitWithTimeout(m.t, 5*time.Minute, "the commits", func(ctx context.Context) (string, bool) {
 		_, sum := m.commits(ctx)
 		return fmt.Sprint(sum), sum == len(m.inputs)
 	})
-	m.stopChild(child, syscall.SIGTERM)
 }
 
 func (m *mailing) awaitOutputs(more int64) {
@@ -154,6 +179,18 @@ func (m *mailing) awaitOutputs(more int64) {
 		lso, err := m.LSO(ctx, m.Output, 0)
 		return fmt.Sprint(lso, err), lso >= from+more
 	})
+}
+
+// deadLetters returns the inputs that have one.
+func (m *mailing) deadLetters() map[recordID]bool {
+	ids := make(map[recordID]bool)
+	for _, letter := range readAll(m.t, m.Cluster, m.Dead) {
+		var id recordID
+		_, err := fmt.Sscan(headerOf(letter, rcworker.HeaderPartition)+" "+headerOf(letter, rcworker.HeaderOffset), &id.partition, &id.offset)
+		require.NoError(m.t, err)
+		ids[id] = true
+	}
+	return ids
 }
 
 func TestRealReplayLosesNoOutputWithoutALeader(t *testing.T) {
@@ -242,8 +279,6 @@ func TestRealRecreatedOutputTopicMakesNoDeadLetter(t *testing.T) {
 		m.stopChild(killed, syscall.SIGKILL)
 		m.finishBacklog()
 		m.requireEachOutput(uncommitted)
-		for _, end := range m.WaitEndOffsets(t, m.Dead, realPartitions) {
-			require.Zero(t, end, "dead letters")
-		}
+		require.Empty(t, m.deadLetters())
 	})
 }

@@ -97,8 +97,7 @@ func failOnError(_ *kgo.Record, err error) {
 	}
 }
 
-func (j *job) work(ctx context.Context, kind string) (err error) {
-	var w *rcworker.Worker
+func (j *job) work(ctx context.Context, kind string) error {
 	handling := func(handle func(context.Context, *kgo.Record) error) rcworker.Config {
 		return rcworker.Config{Concurrency: handlers, Handle: func(ctx context.Context, r *kgo.Record) error {
 			defer j.count(1)
@@ -106,12 +105,10 @@ func (j *job) work(ctx context.Context, kind string) (err error) {
 		}}
 	}
 	cfg, known := map[string]rcworker.Config{
-		"Handle":  handling(func(context.Context, *kgo.Record) error { return nil }),
-		"README":  handling(func(_ context.Context, r *kgo.Record) error { return j.show(r) }),
-		"Produce": handling(func(ctx context.Context, r *kgo.Record) error { return rcworker.Produce(ctx, j.copyOf(r)) }),
-		"ProduceSync": handling(func(ctx context.Context, r *kgo.Record) error {
-			return w.Consumer().ProduceSync(ctx, j.copyOf(r)).FirstErr()
-		}),
+		"Handle":      handling(func(context.Context, *kgo.Record) error { return nil }),
+		"README":      handling(func(_ context.Context, r *kgo.Record) error { return j.show(r) }),
+		"Produce":     handling(func(ctx context.Context, r *kgo.Record) error { return rcworker.Produce(ctx, j.copyOf(r)) }),
+		"ProduceSync": handling(func(ctx context.Context, r *kgo.Record) error { return rcworker.ProduceSync(ctx, j.copyOf(r)) }),
 		"HandleBatch": {Concurrency: handlers, HandleBatch: func(_ context.Context, records []*kgo.Record) error {
 			j.count(len(records))
 			return nil
@@ -127,7 +124,8 @@ func (j *job) work(ctx context.Context, kind string) (err error) {
 	if cfg.Transform != nil {
 		j.opts = append(j.opts, kgo.TransactionalID(j.group))
 	}
-	if w, err = rcworker.New(cfg, j.opts...); err != nil {
+	w, err := rcworker.New(cfg, j.opts...)
+	if err != nil {
 		return err
 	}
 	return w.Run(ctx)

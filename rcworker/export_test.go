@@ -1,0 +1,4 @@
+package rcworker
+
+// MinBacklogBytes lets tests size their outputs.
+const MinBacklogBytes = minBacklogBytes
