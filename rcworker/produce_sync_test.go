@@ -207,19 +207,23 @@ type unbufferedHook func(*kgo.Record, error)
 
 func (h unbufferedHook) OnProduceRecordUnbuffered(r *kgo.Record, err error) { h(r, err) }
 
-func TestResendToATopicThatGoesDownHoldsUpNoOtherTopic(t *testing.T) {
+func TestResendHoldsBackOnlyTheRecordsOfItsTopic(t *testing.T) {
 	withOutput(t, 2, func(t *testing.T, f *fixture) {
 		f.createTopic(otherTopic, 1)
 		f.Fake().Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.Produce}, Topic: outputTopic, Err: kerr.InvalidRecord, Count: 1})
 		down := f.Fake().Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.Produce}, Topic: outputTopic, Err: kerr.NotEnoughReplicas, Count: -1})
-		defer down.Remove()
-		f.start(rcworker.Config{Concurrency: 2, Handle: func(ctx context.Context, r *kgo.Record) error {
+		m := f.start(rcworker.Config{Concurrency: 3, Handle: func(ctx context.Context, r *kgo.Record) error {
 			return rcworker.ProduceSync(ctx, &kgo.Record{Topic: []string{outputTopic, otherTopic}[r.Partition]})
 		}})
 		f.produce(0, "a")
 		f.await("the resend", func() bool { return down.Hits() > 0 })
-		f.produce(1, "b")
+		f.produce(0, "b")
+		f.produce(1, "c")
 		f.awaitCommit(1, 1)
+		require.EqualValues(t, 2, m.Stats().Running)
+		require.EqualValues(t, 1, m.Consumer().BufferedProduceRecords(), "a later record could get the resent one rejected")
+		down.Remove()
+		f.awaitCommit(0, 2)
 	})
 }
 

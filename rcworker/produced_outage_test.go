@@ -24,14 +24,15 @@ func TestProducingWorkerOutlastsAnOutageOfTheCluster(t *testing.T) {
 	for way, produce := range bothWays {
 		for protocol, option := range groupProtocols {
 			t.Run(way+", "+protocol, func(t *testing.T) {
-				withOutput(t, 1, func(t *testing.T, f *fixture) {
+				withFixture(t, 1, func(t *testing.T, f *fixture) {
+					f.createTopic(outputTopic, 6) // kgo cannot fail the batch that has met the broken connection
 					link := testnet.NewLink(f.Dial)
 					m := f.start(rcworker.Config{Retries: math.MaxInt, Handle: func(ctx context.Context, r *kgo.Record) error {
 						time.Sleep(time.Second)
-						return produce(ctx, outputOf(r))
-					}}, option, link.Option())
+						return produce(ctx, &kgo.Record{Topic: outputTopic, Partition: int32(r.Offset), Value: r.Key})
+					}}, option, link.Option(), kgo.SessionTimeout(45*time.Second), kgo.RecordPartitioner(kgo.ManualPartitioner()))
 					f.produce(0, "abcdef")
-					f.awaitHandled(m, 2)
+					f.await("two outputs", func() bool { return m.Stats().Handled == 2 && m.Consumer().BufferedProduceRecords() == 0 })
 					link.Disconnect()
 					time.Sleep(90 * time.Second)
 					link.Restore()
