@@ -15,6 +15,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"example.com/readcommitted/internal/testkit/testnet"
 	"example.com/readcommitted/rcworker"
 )
 
@@ -103,11 +104,7 @@ func TestTimeoutsOfProduceSyncHoldUpNoOtherOutput(t *testing.T) {
 func TestTimedOutProduceSyncPrecedesLaterOutputs(t *testing.T) {
 	withOutput(t, 1, func(t *testing.T, f *fixture) {
 		time.AfterFunc(20*time.Second, f.refuseOutputs())
-		f.start(rcworker.Config{Order: rcworker.ByPartition, Retries: math.MaxInt, Handle: func(ctx context.Context, r *kgo.Record) error {
-			ctx, cancel := context.WithTimeout(ctx, 100*time.Millisecond)
-			defer cancel()
-			return rcworker.ProduceSync(ctx, outputOf(r))
-		}}, kgo.MaxBufferedRecords(2), lingering)
+		f.start(rcworker.Config{Order: rcworker.ByPartition, Retries: math.MaxInt, Handle: syncWithin(100*time.Millisecond, outputOf)}, kgo.MaxBufferedRecords(2), lingering)
 		f.produce(0, "abc")
 		f.awaitCommit(0, 3)
 		require.Regexp(t, "^(a )+(b )+c( c)*$", f.output())
@@ -180,11 +177,11 @@ func TestResendBehindAnEarlierBadRecordIsRepeated(t *testing.T) {
 		require.NoError(t, f.Fake().CreateTopic(outputTopic, 1, map[string]string{"max.message.bytes": "10000"}))
 		rejected, buffered := make(chan struct{}), make(chan struct{})
 		f.produce(0, "ax")
-		f.Fake().Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.Produce}, Topic: outputTopic, Err: kerr.InvalidRecord, Count: 1})
-		hook := unbufferedHook(func(r *kgo.Record, err error) {
-			select {
-			case <-rejected:
-			default: // the first rejection
+		f.Fake().Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.Produce}, Topic: outputTopic, Err: kerr.InvalidRecord, Count: 3})
+		rejections := 0
+		hook := unbufferedHook(func(*kgo.Record, error) {
+			rejections++
+			if rejections == 3 { // the next resend is alone
 				time.AfterFunc(10*time.Second, f.refuseOutputs())
 				close(rejected)
 				<-buffered
@@ -232,17 +229,13 @@ func TestHealthNamesTheTopicOfAStuckProduceSync(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			withOutput(t, 1, func(t *testing.T, f *fixture) {
 				end := f.refuseOutputs()
-				m := f.start(rcworker.Config{Retries: math.MaxInt, Handle: func(ctx context.Context, r *kgo.Record) error {
-					ctx, cancel := context.WithTimeout(ctx, timeout)
-					defer cancel()
-					return produceKeySync(ctx, r)
-				}})
+				m := f.start(rcworker.Config{Retries: math.MaxInt, Handle: syncWithin(timeout, outputOf)})
 				f.produce(0, "a")
 				f.await("the output", func() bool { return m.Consumer().BufferedProduceRecords() > 0 })
 				time.Sleep(4 * time.Second)
 				require.NotContains(t, fmt.Sprint(m.Health().Reasons), outputTopic)
 				time.Sleep(2 * time.Second)
-				require.Contains(t, fmt.Sprint(m.Health().Reasons), "records for topic "+outputTopic+" are not delivered yet")
+				require.Contains(t, fmt.Sprint(m.Health().Reasons), "ProduceSync cannot write; records for topic "+outputTopic+" are not delivered yet")
 				end()
 				f.awaitCommit(0, 1)
 				require.Empty(t, m.Health().Reasons)
@@ -255,11 +248,9 @@ func TestTimedOutCopiesOfProduceSyncAreBounded(t *testing.T) {
 	withOutput(t, 1, func(t *testing.T, f *fixture) {
 		end := f.refuseOutputs()
 		value := make([]byte, rcworker.MinBacklogBytes/20)
-		m := f.start(rcworker.Config{Retries: math.MaxInt, Backoff: func(int) time.Duration { return 0 }, Handle: func(ctx context.Context, _ *kgo.Record) error {
-			ctx, cancel := context.WithTimeout(ctx, time.Second)
-			defer cancel()
-			return rcworker.ProduceSync(ctx, &kgo.Record{Topic: outputTopic, Value: value})
-		}})
+		m := f.start(rcworker.Config{Retries: math.MaxInt, Backoff: func(int) time.Duration { return 0 }, Handle: syncWithin(time.Second, func(*kgo.Record) *kgo.Record {
+			return &kgo.Record{Topic: outputTopic, Value: value}
+		})})
 		f.produce(0, "a")
 		time.Sleep(2 * time.Minute)
 		require.InDelta(t, 20, m.Consumer().BufferedProduceRecords(), 1)
@@ -278,5 +269,80 @@ func TestProduceSyncEndsTheLingeringWithoutALogLine(t *testing.T) {
 		require.Less(t, time.Since(began), 10*time.Second)
 		require.Contains(t, log.String(), "[INFO]")
 		require.NotContains(t, log.String(), "flush")
+	})
+}
+
+// syncWithin returns a handler that writes the result of output under a timeout.
+func syncWithin(timeout time.Duration, output func(*kgo.Record) *kgo.Record) handler {
+	return func(ctx context.Context, r *kgo.Record) error {
+		ctx, cancel := context.WithTimeout(ctx, timeout)
+		defer cancel()
+		return rcworker.ProduceSync(ctx, output(r))
+	}
+}
+
+func TestTimedOutCopiesHoldUpNoOtherTopic(t *testing.T) {
+	withOutput(t, 2, func(t *testing.T, f *fixture) {
+		f.createTopic(otherTopic, 1)
+		defer f.refuseOutputs()()
+		value := make([]byte, rcworker.MinBacklogBytes/20)
+		m := f.start(rcworker.Config{Concurrency: 8, Retries: math.MaxInt, Handle: syncWithin(time.Second, func(r *kgo.Record) *kgo.Record {
+			return &kgo.Record{Topic: []string{outputTopic, otherTopic}[r.Partition], Value: value}
+		})})
+		f.produce(0, "abcd")
+		f.await("the limit", func() bool { return m.Consumer().BufferedProduceRecords() >= 20 })
+		time.Sleep(10 * time.Second)
+		f.produce(1, "e")
+		f.awaitCommit(1, 1)
+	})
+}
+
+// Only the first member's Produce requests are slow.
+func TestTimedOutCopiesPrecedeTheOutputsOfTheNextOwner(t *testing.T) {
+	withOutput(t, 2, func(t *testing.T, f *fixture) {
+		cfg := rcworker.Config{Concurrency: 4, Retries: math.MaxInt, Handle: syncWithin(2*time.Second, func(r *kgo.Record) *kgo.Record {
+			return &kgo.Record{Topic: outputTopic, Value: fmt.Appendf(nil, "%s%d", r.Key, r.Offset)}
+		})}
+		link := testnet.NewLink(f.Dial)
+		link.SetDelay(func(r testnet.Request) time.Duration {
+			if r.Key() == kmsg.Produce {
+				return 5 * time.Second
+			}
+			return 0
+		})
+		first := f.start(cfg, link.Option())
+		f.produce(0, "aaa")
+		f.produce(1, "bbb")
+		f.await("the timeouts", func() bool { return first.Stats().Failures >= 4 })
+		f.start(cfg)
+		f.await("a handover", func() bool { return max(f.committed(0), f.committed(1)) == 3 })
+		link.SetDelay(nil)
+		f.awaitCommit(0, 3)
+		f.awaitCommit(1, 3)
+		f.await("the last copies", func() bool { return first.Consumer().BufferedProduceRecords() == 0 })
+
+		latest := make(map[byte]string)
+		for value := range strings.FieldsSeq(f.output()) {
+			latest[value[0]] = value
+		}
+		require.Equal(t, map[byte]string{'a': "a2", 'b': "b2"}, latest, f.output())
+	})
+}
+
+// If each caller sent its record again alone, that would take 13 s.
+func TestResendsOfManyCallersFitTheirTimeout(t *testing.T) {
+	withDeadLetters(t, func(t *testing.T, f *fixture) {
+		require.NoError(t, f.Fake().CreateTopic(outputTopic, 1, map[string]string{"max.message.bytes": "100000"}))
+		link := testnet.NewLink(f.Dial)
+		link.SetShape(testnet.Shape{RoundTrip: 50 * time.Millisecond})
+		f.Produce(t, topic, 0, keyedRecords(2000, 2000, "0"))
+		m := f.start(rcworker.Config{Concurrency: 256, Retries: -1, DeadLetterTopic: deadTopic, Handle: syncWithin(3*time.Second, func(r *kgo.Record) *kgo.Record {
+			if r.Offset == 700 {
+				return &kgo.Record{Topic: outputTopic, Value: noise(200_000)}
+			}
+			return outputOf(r)
+		})}, link.Option())
+		f.awaitCommit(0, 2000)
+		require.EqualValues(t, 1, m.Stats().DeadLettered)
 	})
 }

@@ -69,3 +69,22 @@ func TestOutputBehindThoseOfALostPartitionIsSentAgain(t *testing.T) {
 		})
 	}
 }
+
+// A finished mixed batch keeps its outputs when its partitions are lost. kgo fails them with those of an earlier call.
+func TestOutputsOfAMixedBatchFailWithThoseOfItsLostPartitions(t *testing.T) {
+	withOutput(t, 2, func(t *testing.T, f *fixture) {
+		end := f.refuseOutputs()
+		m := f.start(rcworker.Config{MixPartitions: true, BatchWait: time.Second, HandleBatch: produceKeys})
+		f.produce(0, "a")
+		f.awaitHandled(m, 1)
+		f.produce(0, "b")
+		f.produce(1, "c")
+		f.awaitHandled(m, 3)
+		f.Fake().Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.Heartbeat}, Err: kerr.UnknownMemberID, Count: 1})
+		f.await("the failures", func() bool { return strings.Contains(m.log.String(), "has dropped a buffered record") })
+		end()
+		f.awaitCommit(0, 2)
+		f.awaitCommit(1, 1)
+		require.NoError(t, m.stop())
+	})
+}

@@ -19,9 +19,12 @@ type resendTurns struct {
 }
 
 type resendTurn struct {
-	topic           string
-	released        chan struct{}
-	otherRejections atomic.Int64 // of the topic's records that were buffered before the turn
+	topic string
+	width int // the most callers that share it
+	// admitted counts its callers so far, and holders those that have not released it. resendTurns.mu guards both.
+	admitted, holders int
+	released          chan struct{} // closed after the last holder
+	otherRejections   atomic.Int64  // of the topic's records that were buffered before the turn
 }
 
 // enter waits until no included topic has a turn. Unless it fails, the caller then buffers its records, and calls leave.
@@ -43,32 +46,46 @@ func (t *resendTurns) enter(ctx context.Context, includes func(topic string) boo
 
 func (t *resendTurns) leave() { t.buffering.RUnlock() }
 
-// take waits for a topic's turn. Until release, no other caller buffers a record for that topic.
-func (t *resendTurns) take(ctx context.Context, topic string) (*resendTurn, error) {
-	own := &resendTurn{topic: topic, released: make(chan struct{})}
+// take waits for a topic's turn of a width. Until release, only the callers that share it buffer records for that topic.
+func (t *resendTurns) take(ctx context.Context, topic string, width int) (*resendTurn, error) {
 	for {
-		t.buffering.Lock()
-		t.mu.Lock()
-		other := t.findLocked(func(taken string) bool { return taken == topic })
-		if other == nil {
-			t.turns = append(t.turns, own)
+		turn, admitted := t.tryTake(topic, width)
+		if admitted {
+			return turn, nil
 		}
-		t.mu.Unlock()
-		t.buffering.Unlock()
-		if other == nil {
-			return own, nil
-		}
-		if err := other.await(ctx); err != nil {
+		if err := turn.await(ctx); err != nil {
 			return nil, err
 		}
 	}
 }
 
+// tryTake returns the topic's turn.
+func (t *resendTurns) tryTake(topic string, width int) (_ *resendTurn, admitted bool) {
+	t.buffering.Lock()
+	defer t.buffering.Unlock()
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	turn := t.findLocked(func(taken string) bool { return taken == topic })
+	if turn == nil {
+		turn = &resendTurn{topic: topic, width: width, released: make(chan struct{})}
+		t.turns = append(t.turns, turn)
+	}
+	if turn.width != width || turn.admitted == width {
+		return turn, false
+	}
+	turn.admitted++
+	turn.holders++
+	return turn, true
+}
+
 func (t *resendTurns) release(turn *resendTurn) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.turns = slices.DeleteFunc(t.turns, func(taken *resendTurn) bool { return taken == turn })
-	close(turn.released)
+	turn.holders--
+	if turn.holders == 0 {
+		t.turns = slices.DeleteFunc(t.turns, func(taken *resendTurn) bool { return taken == turn })
+		close(turn.released)
+	}
 }
 
 // noteRejection takes a rejected record's topic, and the turn in which it was sent, or nil.
