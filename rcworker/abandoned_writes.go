@@ -59,10 +59,8 @@ func subtract[K comparable, N int | int64](counts map[K]N, key K, n N) {
 // awaitRoom waits until no included topic is at its limit.
 func (a *abandonedWrites) awaitRoom(ctx context.Context, includes func(topic string) bool) error {
 	for left := a.ifFull(includes); left != nil; left = a.ifFull(includes) {
-		select {
-		case <-left:
-		case <-ctx.Done():
-			return ctx.Err()
+		if err := awaitClose(ctx, left); err != nil {
+			return err
 		}
 	}
 	return nil

@@ -5,6 +5,7 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
+	"maps"
 	"math"
 	"slices"
 	"strings"
@@ -34,15 +35,22 @@ func headerOf(r *kgo.Record, key string) string {
 }
 
 // readAll returns the committed records of a topic with one partition, once its transactions have ended.
-func readAll(t *testing.T, c *kafkatest.Cluster, topic string) (records []*kgo.Record) {
-	end := c.WaitEndOffsets(t, topic, 1)[0]
+func readAll(t *testing.T, c *kafkatest.Cluster, topic string) []*kgo.Record {
+	return readPartitions(t, c, topic, 1)
+}
+
+func readPartitions(t *testing.T, c *kafkatest.Cluster, topic string, partitions int32) (records []*kgo.Record) {
+	ends := c.WaitEndOffsets(t, topic, partitions)
+	maps.DeleteFunc(ends, func(_ int32, end int64) bool { return end == 0 })
 	client := c.Client(t, kgo.ConsumeTopics(topic), kgo.FetchIsolationLevel(kgo.ReadCommitted()), kgo.KeepControlRecords())
 	defer client.Close()
-	for next := int64(0); next < end; {
+	for len(ends) > 0 {
 		fetches := client.PollFetches(t.Context())
 		require.NoError(t, fetches.Err())
 		for r := range fetches.RecordsAll() {
-			next = r.Offset + 1
+			if r.Offset+1 >= ends[r.Partition] {
+				delete(ends, r.Partition)
+			}
 			if !r.Attrs.IsControl() {
 				records = append(records, r)
 			}

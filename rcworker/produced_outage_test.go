@@ -38,7 +38,11 @@ func TestProducingWorkerOutlastsAnOutageOfTheCluster(t *testing.T) {
 					link.Restore()
 					f.awaitCommit(0, 6)
 					require.NoError(t, m.stop())
-					require.Subset(t, strings.Fields(f.output()), strings.Split("abcdef", ""))
+					written := make(map[string]bool)
+					for _, r := range readPartitions(t, f.Cluster, outputTopic, 6) {
+						written[string(r.Value)] = true
+					}
+					require.Len(t, written, 6)
 				})
 			})
 		}

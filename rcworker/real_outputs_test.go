@@ -184,7 +184,7 @@ func (m *mailing) awaitOutputs(more int64) {
 // deadLetters returns the inputs that have one.
 func (m *mailing) deadLetters() map[recordID]bool {
 	ids := make(map[recordID]bool)
-	for _, letter := range readAll(m.t, m.Cluster, m.Dead) {
+	for _, letter := range readPartitions(m.t, m.Cluster, m.Dead, realPartitions) {
 		var id recordID
 		_, err := fmt.Sscan(headerOf(letter, rcworker.HeaderPartition)+" "+headerOf(letter, rcworker.HeaderOffset), &id.partition, &id.offset)
 		require.NoError(m.t, err)
