@@ -171,38 +171,38 @@ func TestProduceSyncTellsTheBadRecordsAmongManyRejections(t *testing.T) {
 	})
 }
 
-// The bad record is buffered before the good one's resend takes its turn, and is sent with it.
+// The bad record waits in partition 1. The good one is rejected until it is sent alone, and then goes to that partition too, as a
+// record without a key may.
 func TestResendBehindAnEarlierBadRecordIsRepeated(t *testing.T) {
 	withDeadLetters(t, func(t *testing.T, f *fixture) {
-		require.NoError(t, f.Fake().CreateTopic(outputTopic, 1, map[string]string{"max.message.bytes": "10000"}))
-		rejected, buffered := make(chan struct{}), make(chan struct{})
-		f.produce(0, "ax")
-		f.Fake().Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.Produce}, Topic: outputTopic, Err: kerr.InvalidRecord, Count: 3})
-		rejections := 0
-		hook := unbufferedHook(func(*kgo.Record, error) {
-			rejections++
-			if rejections == 3 { // the next resend is alone
-				time.AfterFunc(10*time.Second, f.refuseOutputs())
-				close(rejected)
-				<-buffered
+		const sharedSends = 3
+		require.NoError(t, f.Fake().CreateTopic(outputTopic, 2, map[string]string{"max.message.bytes": "10000"}))
+		rejections := f.Fake().Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.Produce}, Topic: outputTopic, Partitions: []int32{0}, Err: kerr.InvalidRecord, Count: sharedSends})
+		down := f.Fake().Fault(kfake.Fault{Keys: []kmsg.Key{kmsg.Produce}, Topic: outputTopic, Partitions: []int32{1}, Err: kerr.NotEnoughReplicas, Count: -1})
+		hook := bufferedHook(func(r *kgo.Record) {
+			if r.Topic == outputTopic && (len(r.Value) > 1 || rejections.Hits() == sharedSends) {
+				r.Partition = 1
 			}
 		})
-		f.start(rcworker.Config{Concurrency: 2, Retries: -1, DeadLetterTopic: deadTopic, Handle: func(ctx context.Context, r *kgo.Record) error {
-			if r.Offset == 0 {
-				return produceKeySync(ctx, r)
+		m := f.start(rcworker.Config{Concurrency: 2, Retries: -1, DeadLetterTopic: deadTopic, Handle: func(ctx context.Context, r *kgo.Record) error {
+			if string(r.Key) == "x" {
+				return rcworker.ProduceSync(ctx, &kgo.Record{Topic: outputTopic, Value: noise(20_000)})
 			}
-			<-rejected
-			time.AfterFunc(time.Second, func() { close(buffered) })
-			return rcworker.ProduceSync(ctx, &kgo.Record{Topic: outputTopic, Value: noise(20_000)})
-		}}, kgo.WithHooks(hook))
+			return produceKeySync(ctx, r)
+		}}, kgo.WithHooks(hook), kgo.RecordPartitioner(kgo.ManualPartitioner()))
+		f.produce(0, "x")
+		f.await("the bad record", func() bool { return down.Hits() > 0 })
+		f.produce(0, "a")
+		f.await("the resend", func() bool { return rejections.Hits() == sharedSends && m.Consumer().BufferedProduceRecords() == 2 })
+		down.Remove()
 		f.awaitCommit(0, 2)
-		require.Equal(t, "a", f.output())
+		require.Equal(t, []string{"0"}, f.deadOffsets())
 	})
 }
 
-type unbufferedHook func(*kgo.Record, error)
+type bufferedHook func(*kgo.Record)
 
-func (h unbufferedHook) OnProduceRecordUnbuffered(r *kgo.Record, err error) { h(r, err) }
+func (h bufferedHook) OnProduceRecordBuffered(r *kgo.Record) { h(r) }
 
 func TestResendHoldsBackOnlyTheRecordsOfItsTopic(t *testing.T) {
 	withOutput(t, 2, func(t *testing.T, f *fixture) {

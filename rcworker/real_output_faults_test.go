@@ -83,7 +83,7 @@ func TestRealMissingWriteACLStopsRun(t *testing.T) {
 			m.User = c.User(t)
 			m.Brokers = c.ListenerAddrs(kafkatest.SASL)
 			m.Delay = 20 * time.Millisecond
-			c.Grant(t, m.User.Name, kafkatest.OnTopic(kmsg.ACLOperationRead, m.mailer.Topic), kafkatest.OnGroup(kmsg.ACLOperationRead, m.mailer.Topic),
+			c.Grant(t, m.User.Name, kafkatest.OnTopic(kmsg.ACLOperationRead, m.topic), kafkatest.OnGroup(kmsg.ACLOperationRead, m.topic),
 				kafkatest.OnTopic(kmsg.ACLOperationDescribe, m.Output), kafkatest.OnTopic(kmsg.ACLOperationDescribe, m.Dead))
 			for _, m.Sync = range []bool{false, true} {
 				logged := len(m.log.String())
