@@ -3,46 +3,36 @@
 package rcworker_test
 
 import (
-	"context"
 	"fmt"
 	"maps"
-	"sync"
 	"syscall"
 	"testing"
 	"time"
 
-	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"example.com/readcommitted/internal/testkit/kafkatest"
 )
 
-// The output's broker returns last, so the members rejoin while kgo still has the outputs of their lost partitions.
-func TestRealProducingWorkerOutlastsAnOutageOfAllBrokers(t *testing.T) {
-	withMailing(t, 3, 60_000, 45*time.Second, func(t *testing.T, m *mailing) {
+// The outage lasts twice the session timeout, so the members of a classic group lose their partitions.
+func TestRealProducingWorkerOutlastsAnOutageOfTheCluster(t *testing.T) {
+	withMailing(t, 1, 60_000, 45*time.Second, func(t *testing.T, m *mailing) {
 		m.Delay = 20 * time.Millisecond
 		m.Bytes = 1000
-		survivor, killed := m.start(), m.start()
-		m.awaitOutput(2)
-		leader := m.Local().Node(int(m.Partition(t, m.Output, 0).Leader) - 1)
-		for _, node := range m.Local().Nodes() {
-			require.NoError(t, node.Kill())
-		}
+		killed, buffering := m.start(), m.start()
+		m.Sync = true
+		waiting := m.start()
+		m.awaitOutput(3)
+		node := m.Local().Node(0)
+		require.NoError(t, node.Kill())
 		<-time.After(90 * time.Second)
 		m.stopChild(killed, syscall.SIGKILL)
-		var starting sync.WaitGroup
-		for _, node := range m.Local().Nodes() {
-			if node != leader {
-				starting.Go(func() { assert.NoError(t, node.Start(t.Context())) })
-			}
-		}
-		starting.Wait()
-		kafkatest.WaitWithTimeout(t, 3*time.Minute, "the rejoin", func(ctx context.Context) (string, bool) { return "", m.stableMembers(ctx) == 1 })
-		require.NoError(t, leader.Start(t.Context()))
+		require.NoError(t, node.Start(t.Context()))
 
 		m.awaitCommits()
-		m.stopChild(survivor, syscall.SIGTERM)
+		m.stopChild(buffering, syscall.SIGTERM)
+		m.stopChild(waiting, syscall.SIGTERM)
 		m.requireEachOutput(m.inputs)
 		require.Empty(t, m.deadLetters())
 	})
