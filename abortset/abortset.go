@@ -2,6 +2,9 @@
 // aborted transactions. It works on offsets and producer IDs and does no
 // decoding.
 //
+// To filter your own Fetch responses, use [example.com/readcommitted/rcfilter].
+// This package is one of its parts, and alone can deliver aborted data; see below.
+//
 // The response to a read_committed Fetch contains raw batches below the last
 // stable offset (LSO), including aborted data and transaction markers, plus a
 // list of aborted transactions. The consumer must drop the aborted batches
@@ -38,7 +41,7 @@
 //
 // Apache Kafka's list can be incomplete once a replica has caught up. Set alone
 // then delivers aborted data, and so does Response if the marker is in a later
-// response. [Doubt] finds the batches that must wait for one.
+// response. Package rcfilter makes such batches wait for their marker.
 //
 // If a marker is missing, the producer's next marker decides, and the list agrees with
 // it. Only Audit notices that, and only if the marker was never written; see [Unmarked]
@@ -48,6 +51,10 @@
 //
 // Source: KIP-98; Kafka's CompletedFetch.java.
 package abortset
+
+// DefaultReplicaFetchBytes is the default of the broker setting replica.fetch.max.bytes. A replica that has caught up can
+// omit a transaction from the lists of that many bytes.
+const DefaultReplicaFetchBytes = 1 << 20
 
 // AbortedTransaction is an entry of a Fetch response's list of aborted
 // transactions.

@@ -4,7 +4,7 @@ package abortset
 // transactions and the log, or within the log.
 type AnomalyKind uint8
 
-// Anomaly kinds. Apache Kafka can cause Missing and Leaked (see [Doubt]), and Unmarked.
+// Anomaly kinds. Apache Kafka can cause Missing and Leaked, on a replica that has caught up, and Unmarked.
 // Compaction causes none, because the log cleaner removes a transaction index entry no
 // later than its abort marker. An entry that outlives its marker is indistinguishable from
 // a spurious entry, and both make the Java client lose committed data.

@@ -57,32 +57,3 @@ func ExampleSet() {
 	// control
 	// deliver
 }
-
-// Kafka has omitted producer 7's second transaction from the list, and the response ends before its
-// marker. The caller delivers only the certain batches.
-func ExampleDoubt() {
-	batches := []abortset.Batch{
-		{BaseOffset: 10, LastOffset: 10, ProducerID: 7, Kind: abortset.Transactional},
-		{BaseOffset: 11, LastOffset: 11, ProducerID: 7, Kind: abortset.Abort},
-		{BaseOffset: 12, LastOffset: 15, ProducerID: 7, Kind: abortset.Transactional},
-	}
-	sizes := []int{200, 78, 600}
-
-	var r abortset.Response
-	verdicts, _ := r.Judge(batches, []abortset.AbortedTransaction{{ProducerID: 7, FirstOffset: 10}})
-
-	var d abortset.Doubt
-	for i, b := range batches {
-		d.Observe(b, sizes[i])
-	}
-	n := d.CertainEnd(batches, verdicts, 0)
-	fmt.Printf("certain: %v\n", verdicts[:n])
-
-	// If nothing was certain, the next Fetch has only this partition, with both limits at
-	// replica.fetch.max.bytes. A new Doubt is then dismissed before it observes the response.
-	fmt.Println("fetch again at", batches[n].BaseOffset)
-
-	// Output:
-	// certain: [drop control]
-	// fetch again at 12
-}

@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"example.com/readcommitted/abortset"
+	"example.com/readcommitted/internal/catchup"
 )
 
 var exhaustive = flag.Int("exhaustive", 0, "maximum number of batches in the enumerated logs (0 uses each test's default)")
@@ -161,23 +162,14 @@ func (c *followerChecker) check(t *testing.T, m *modelLog, lsos []int, appendByt
 	if !slices.Equal(want, verdicts) {
 		c.hidden++
 	}
-	checkFrom := func(start int, fullSize bool) {
-		d := abortset.Doubt{ReplicaFetchBytes: appendBytes}
-		if fullSize {
-			d.Dismiss()
-		}
+	for start := range from + 1 {
+		d := catchup.Doubt{ReplicaFetchBytes: appendBytes}
 		for _, b := range m.batches[start:to] {
 			d.Observe(b, 1)
 		}
 		n := d.CertainEnd(batches, verdicts, 0)
-		if !slices.Equal(want[:n], verdicts[:n]) || fullSize && n == 0 {
+		if !slices.Equal(want[:n], verdicts[:n]) {
 			require.Fail(t, "Doubt", "%v with LSOs %v from %d to %d, observed from %d: %v", m.log, lsos, from, to, start, verdicts[:n])
 		}
-	}
-	for start := range from + 1 {
-		checkFrom(start, false)
-	}
-	if to-from >= appendBytes {
-		checkFrom(from, true)
 	}
 }

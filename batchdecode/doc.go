@@ -6,6 +6,9 @@
 // records. The package does no I/O, starts no goroutines and includes no
 // compression codecs; the caller supplies a [Decompressor].
 //
+// It also returns aborted batches. To get only the committed records of your own
+// Fetch responses, use [example.com/readcommitted/rcfilter].
+//
 // # Record batch format (v2)
 //
 // All numbers are big-endian.

@@ -3,19 +3,19 @@ package batchdecode_test
 import (
 	"errors"
 	"fmt"
+	"log"
+	"os"
 
 	"example.com/readcommitted/batchdecode"
-	"example.com/readcommitted/internal/testkit/batchtest"
 )
 
 // This example decodes the records field of a Fetch response whose last batch is
 // truncated.
 func Example() {
-	fetched := batchtest.Log{
-		batchtest.Data(40, 41).Txn(7),
-		batchtest.Commit(42, 7),
-		batchtest.Data(43, 99).Cut(10),
-	}.Bytes()
+	fetched, err := os.ReadFile("testdata/fetched.bin")
+	if err != nil {
+		log.Fatal(err)
+	}
 
 	for {
 		batch, rest, err := batchdecode.Next(fetched)
@@ -29,8 +29,15 @@ func Example() {
 		fetched = rest
 
 		if batch.IsControl() {
-			c, _, err := batch.Control(nil, 0)
-			fmt.Printf("%d: %v by producer %d, error %v\n", batch.LastOffset(), c.Type, batch.ProducerID(), err)
+			switch c, ok, err := batch.Control(nil, 0); {
+			case err != nil:
+				fmt.Println(err)
+				return
+			case ok:
+				fmt.Printf("%d: %v by producer %d\n", batch.LastOffset(), c.Type, batch.ProducerID())
+			default:
+				fmt.Printf("%d: a marker that compaction has emptied\n", batch.LastOffset())
+			}
 			continue
 		}
 		records, err := batch.Records(nil, 0)
@@ -51,32 +58,26 @@ func Example() {
 	// Output:
 	// 40: k40 = value of 40
 	// 41: k41 = value of 41
-	// 42: commit by producer 7, error <nil>
+	// 42: commit by producer 7
+	// 43: a marker that compaction has emptied
 }
 
 // An Error identifies the batch, field and byte position, so the caller can
-// report the problem and skip the batch.
+// report the problem.
 func ExampleError() {
-	corrupt := batchtest.Data(40, 49).Set(124, 0x7f).FixCRC().Bytes()
-	batch, _, err := batchdecode.Next(corrupt)
+	fetched, err := os.ReadFile("testdata/fetched.bin")
 	if err != nil {
-		fmt.Println(err)
-		return
+		log.Fatal(err)
 	}
-	records, err := batch.Records(nil, 0)
-	if err != nil {
-		fmt.Println(err)
-		return
-	}
-	for r := (batchdecode.Record{}); records.Next(&r); {
-	}
-	var e *batchdecode.Error
-	if errors.As(records.Err(), &e) {
+	fetched[70] ^= 1 // a bit of the first record
+
+	_, _, err = batchdecode.Next(fetched)
+	if e, ok := errors.AsType[*batchdecode.Error](err); ok {
 		fmt.Println(e)
-		fmt.Println("resume at", e.LastOffset+1)
+		fmt.Println("corrupt:", errors.Is(err, batchdecode.ErrCorrupt))
 	}
 
 	// Output:
-	// batch 40-49: record 3: length at byte 124: corrupt data: -64 with 146 bytes left
-	// resume at 50
+	// batch 40-41: crc at byte 17: corrupt data: stored 8ac17a44, computed d0f8516b
+	// corrupt: true
 }

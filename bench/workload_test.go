@@ -3,6 +3,7 @@ package bench
 import (
 	"fmt"
 	"math/rand/v2"
+	"strings"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -92,11 +93,12 @@ func (c workload) response() *kmsg.FetchResponseTopicPartition {
 // values generates record values that compress like small JSON documents: fixed
 // field names and words, with about 40% random digits.
 type values struct {
+	bytes   int
 	random  *rand.Rand
 	headers bool
 }
 
-func newValues() *values { return &values{random: rand.New(rand.NewPCG(1, 2))} }
+func newValues() *values { return &values{random: rand.New(rand.NewPCG(1, 2)), bytes: valueBytes} }
 
 var words = []string{"pending", "shipped", "settled", "revoked", "created", "invoice", "payment", "account"}
 
@@ -104,10 +106,8 @@ func (v *values) next(offset int64) []byte {
 	s := fmt.Sprintf(`{"id":"%016x","state":"%s","kind":"%s","amount":%d,"reference":"%016x","sequence":%d`,
 		v.random.Uint64(), words[v.random.IntN(len(words))], words[v.random.IntN(len(words))],
 		v.random.IntN(1_000_000), v.random.Uint64(), offset)
-	for len(s) < valueBytes-1 {
-		s += " "
-	}
-	return []byte(s[:valueBytes-1] + "}")
+	s += strings.Repeat(" ", max(0, v.bytes-len(s)))
+	return []byte(s[:v.bytes-1] + "}")
 }
 
 // batch returns n records with 8-byte keys, starting at offset.

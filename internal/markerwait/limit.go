@@ -18,7 +18,7 @@ import (
 //	              ReplicaFetchBytes                 MaxBytes, or MaxTime
 //
 // A replica that has caught up can omit the transaction from the lists of its first ReplicaFetchBytes, which it has
-// appended together with an earlier marker; see [abortset.Doubt]. So those bytes are read in any case, and every list
+// appended together with an earlier marker; see catchup.Doubt. So those bytes are read in any case, and every list
 // counts for all batches that wait.
 
 // The limits of a wait, from a transaction's first waiting batch.

@@ -61,7 +61,7 @@ type Wait struct {
 }
 
 // NewLimited returns a wait in which the lists decide a transaction whose marker is far away or lost.
-// replicaFetchBytes is as in [abortset.Doubt].
+// replicaFetchBytes is as in catchup.Doubt.
 func NewLimited(replicaFetchBytes int) *Wait {
 	return &Wait{limit: waitLimit{finite: true, replicaFetchBytes: int64(replicaFetchBytes)}}
 }

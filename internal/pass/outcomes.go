@@ -5,6 +5,7 @@ import (
 	"sort"
 
 	"example.com/readcommitted/abortset"
+	"example.com/readcommitted/internal/catchup"
 	"example.com/readcommitted/internal/scanned"
 )
 
@@ -25,7 +26,7 @@ type Outcomes struct {
 
 	// doubt is that at offset doubtAt, where a scan has last ended outside the spans. It is true of
 	// one replica, because another may still have an abort marker that compaction has removed here.
-	doubt   abortset.Doubt
+	doubt   catchup.Doubt
 	doubtAt int64
 }
 
@@ -147,7 +148,7 @@ func (m *Outcomes) insert(spans []span) {
 
 // rememberDoubt records the doubt at the end of a scan. Within the spans, the next scan needs none. The doubt at
 // their end is kept instead, or a read after a seek back would search again from there.
-func (m *Outcomes) rememberDoubt(doubt abortset.Doubt, at int64) {
+func (m *Outcomes) rememberDoubt(doubt catchup.Doubt, at int64) {
 	if _, known := m.find(at); !known {
 		m.doubt = doubt
 		m.doubtAt = at

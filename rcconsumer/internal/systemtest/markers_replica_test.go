@@ -47,6 +47,7 @@ func (l *expectedLog) requireExact(t *testing.T, end int64, starts ...int64) (kg
 				check("RequireMarkers, "+limit.name, limit.opt, rcconsumer.RequireMarkers())
 			}
 		}
+		require.True(t, slices.Equal(want, l.filter(t, start, end, 1<<20)), "rcfilter from %d", start)
 		leaks := l.kgoLeaks(t, 0, start, end)
 		t.Logf("from %d: %d committed records; kgo returned %d aborted ones too", start, len(want), leaks)
 		kgoLeaks += leaks

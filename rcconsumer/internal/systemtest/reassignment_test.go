@@ -19,7 +19,7 @@ import (
 const faultIsAbsent = "this Kafka version omits no transaction, so the test shows nothing"
 
 // A new replica copies many batches at once, and then omits aborted transactions from its
-// responses. abortset.Doubt explains why.
+// responses. catchup.Doubt explains why.
 func TestRealReassignedPartitionLeaksNothing(t *testing.T) {
 	t.Parallel()
 	l := newExpectedLog(t, kafkatest.Real(t, kafkatest.Config{Nodes: 2}), kafkatest.TopicConfig{Replication: 1})
@@ -46,6 +46,9 @@ func TestRealReassignedPartitionLeaksNothing(t *testing.T) {
 			c := rctest.NewConsumer(t, l.c, consumeFrom(l.topic, 0, rctest.Exactly(start)), opt)
 			require.Equal(t, want, rctest.NewCollector(c).PollTo(t, l.topic, 0, end), "%s from %d", name, start)
 			c.Close()
+		}
+		for _, maxBytes := range filterLimits {
+			require.Equal(t, want, l.filter(t, start, end, maxBytes), "rcfilter from %d, with %d bytes", start, maxBytes)
 		}
 	}
 	t.Logf("kgo returned %d aborted records", kgoLeaks)

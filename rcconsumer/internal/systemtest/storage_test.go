@@ -161,6 +161,14 @@ func TestRealCompactedTopicWithAbortedValues(t *testing.T) {
 		require.Contains(t, ours, last[len(last)-1])
 		return fmt.Sprintf("rcconsumer %v, kgo %v", ours, ref), fmt.Sprint(ours) == fmt.Sprint(ref)
 	})
+	for _, maxBytes := range filterLimits {
+		kafkatest.Wait(t, "rcfilter to match the consumer", func(context.Context) (string, bool) {
+			filtered, consumed := l.filter(t, 0, end, maxBytes), l.read(t, 0, 0, end)
+			require.Subset(t, last, filtered, "only committed values may be returned")
+			require.Subset(t, filtered, consumed, "the cleaner only removes records")
+			return fmt.Sprint(filtered, consumed), len(filtered) == len(consumed)
+		})
+	}
 	for start := range lastOffset + 1 {
 		got := l.read(t, 0, start, end, kgo.FetchMaxWait(10*time.Millisecond))
 		require.Subset(t, last, got, "from %d", start)

@@ -1,7 +1,8 @@
-package abortset
+// Package catchup finds the batches whose verdict is in doubt on a replica that has caught up. It serves readers that keep no
+// batches, and so cannot wait for each marker.
+package catchup
 
-// DefaultReplicaFetchBytes is the default of the broker setting replica.fetch.max.bytes.
-const DefaultReplicaFetchBytes = 1 << 20
+import "example.com/readcommitted/abortset"
 
 // Doubt finds the transaction that Apache Kafka may have omitted from a response's list.
 //
@@ -13,7 +14,7 @@ const DefaultReplicaFetchBytes = 1 << 20
 //   - the response ends within the same append as an earlier abort marker of that producer, and
 //   - no other producer has written transactional data since that marker.
 //
-// [Response] corrects the list by the markers in the response. That leaves the transaction in which
+// [abortset.Response] corrects the list by the markers in the response. That leaves the transaction in which
 // the response ends. It is doubtful until a response has its marker or its entry, or ends beyond
 // the append.
 //
@@ -28,7 +29,7 @@ const DefaultReplicaFetchBytes = 1 << 20
 type Doubt struct {
 	// ReplicaFetchBytes is the brokers' replica.fetch.max.bytes, which limits an append. Use the
 	// highest value since the oldest record was written. A value <= 0 selects
-	// [DefaultReplicaFetchBytes].
+	// [abortset.DefaultReplicaFetchBytes].
 	ReplicaFetchBytes int
 
 	// over is set if every list is complete until the next abort marker.
@@ -47,24 +48,24 @@ type Doubt struct {
 
 // Observe records the next batch, and its size on the wire. Call it once for each batch, in offset
 // order.
-func (d *Doubt) Observe(b Batch, size int) {
+func (d *Doubt) Observe(b abortset.Batch, size int) {
 	d.open = d.open && b.BaseOffset == d.next // compaction may have removed a marker
 	d.next = b.LastOffset + 1
 	own := d.hasProducer && d.producer == b.ProducerID
 	switch b.Kind {
-	case Abort:
+	case abortset.Abort:
 		if own || !d.open { // another producer's open transaction keeps the entry's LSO correct
 			d.restart(b.ProducerID, own)
 			return
 		}
-	case Transactional:
+	case abortset.Transactional:
 		d.over = d.over || d.hasProducer && !own
 		d.producer = b.ProducerID
 		d.hasProducer = true
 		d.open = true
-	case Commit, EmptyControl:
+	case abortset.Commit, abortset.EmptyControl:
 		d.open = d.open && !own
-	case Plain, OtherControl: // not part of a transaction
+	case abortset.Plain, abortset.OtherControl: // not part of a transaction
 	}
 	if b.BaseOffset == 0 || size >= d.Remaining() { // no marker precedes offset 0
 		d.over = true
@@ -83,14 +84,6 @@ func (d *Doubt) restart(producer int64, own bool) {
 	d.bytes = 0
 }
 
-// Dismiss ends the doubt until the next abort marker. Call it before you observe the response to a
-// Fetch for this partition alone, whose two size limits were at least ReplicaFetchBytes. That response
-// reaches beyond any append that began before it, or to the end of a segment, or to the LSO.
-//
-// A broker lowers the limits to its fetch.max.bytes, and to the bytes that a client's quota allows in
-// its whole window. The response does not show that, and its list may then be incomplete.
-func (d *Doubt) Dismiss() { d.over = true }
-
 // Remaining returns how many more bytes end the doubt, unless an abort marker is among them. It
 // returns 0 if there is no doubt.
 func (d *Doubt) Remaining() int {
@@ -98,7 +91,7 @@ func (d *Doubt) Remaining() int {
 	case d.over:
 		return 0
 	case d.ReplicaFetchBytes <= 0:
-		return DefaultReplicaFetchBytes - d.bytes
+		return abortset.DefaultReplicaFetchBytes - d.bytes
 	default:
 		return d.ReplicaFetchBytes - d.bytes
 	}
@@ -107,21 +100,21 @@ func (d *Doubt) Remaining() int {
 // CertainEnd returns the number of leading batches whose verdicts are certain. Any others begin
 // with data of the doubtful transaction, and must not be delivered yet.
 //
-// batches is a response that d has observed to its end, and verdicts is from [Response.Judge].
+// batches is a response that d has observed to its end, and verdicts is from [abortset.Response.Judge].
 // truncated is the size of the incomplete batch at the end of the response, or 0.
-func (d *Doubt) CertainEnd(batches []Batch, verdicts []Verdict, truncated int) int {
+func (d *Doubt) CertainEnd(batches []abortset.Batch, verdicts []abortset.Verdict, truncated int) int {
 	end := len(batches)
 	if truncated >= d.Remaining() {
 		return end
 	}
 	for i := len(batches) - 1; i >= 0; i-- {
 		switch b := &batches[i]; {
-		case i+1 < len(batches) && !contiguous(b, &batches[i+1]): // compaction may have removed a marker
+		case i+1 < len(batches) && b.LastOffset+1 != batches[i+1].BaseOffset: // compaction may have removed a marker
 			return end
-		case b.Kind == Plain || b.Kind == OtherControl:
-		case b.Kind == Transactional && (b.ProducerID != d.producer || verdicts[i] != Deliver):
+		case b.Kind == abortset.Plain || b.Kind == abortset.OtherControl:
+		case b.Kind == abortset.Transactional && (b.ProducerID != d.producer || verdicts[i] != abortset.Deliver):
 			return len(batches)
-		case b.Kind == Transactional:
+		case b.Kind == abortset.Transactional:
 			end = i
 		case b.ProducerID == d.producer: // its latest marker
 			return end
