@@ -49,50 +49,108 @@ func (b Batch) markerFast() (ControlRecord, bool) {
 	return ControlRecord{Type: ControlType(r[markerTypeAt]), CoordinatorEpoch: int32(binary.BigEndian.Uint32(r[markerEpochAt:]))}, true
 }
 
-// nextFast decodes the next record if it is valid and has no varint wider than
-// 28 bits. Otherwise it returns false without advancing, and the caller falls
-// back to nextSlow. It may modify r either way, but leaves storing the key and
-// value to the caller.
+// headLen covers a record's fields up to its key's length. It is a power of two, so that a mask replaces the bounds checks.
+const headLen = 16
+
+// next is like Next, but returns the key and the value instead of storing them.
 //
-// It keeps the position in a register and does not track field names. After a
-// failure the position is -1, which makes all later reads fail.
-func (it *Records) nextFast(r *Record) (key, value []byte, ok bool) {
-	length, at := fastVarint(it.section, it.at)
-	if at < 0 || length <= 0 || length > len(it.section)-at {
-		return nil, nil, false
+// It decodes a valid record of under 8 KiB, whose lengths have at most two bytes. It leaves any other to nextOther, and may
+// have modified r by then. It stores each field at once, because the registers do not hold them all.
+func (it *Records) next(r *Record) (key, value []byte, ok bool) {
+	b := it.section[it.at:]
+	if len(b) < headLen || it.read >= it.count || it.err != nil {
+		return it.nextOther(r)
 	}
-	b := it.section[:at+length]
-	r.Attributes = int8(b[at])
-	timestampDelta, at := fastVarint(b, at+1)
-	delta, at := fastVarint(b, at)
-	n, at := fastVarint(b, at)
-	key, at = fastBytes(b, at, n)
-	n, at = fastVarint(b, at)
-	value, at = fastBytes(b, at, n)
-	r.headerCount, at = fastVarint(b, at)
-	if r.headerCount > 0 {
-		r.headers = b[at:len(b):len(b)]
-		at = skipHeaders(b, at, r.headerCount)
-	} else if r.headers != nil {
-		r.headers = nil
+	head := (*[headLen]byte)(b)
+	length, at := shortVarint(head, 0)
+	end := at + length>>1
+	if length&notShortCount != 0 || end > len(b) || it.read == it.count-1 && end < len(b) {
+		return it.nextOther(r)
 	}
-	switch {
-	case at != len(b) || r.headerCount < 0:
-		return nil, nil, false
-	case delta <= int(it.previousDelta) || delta > int(it.lastDelta):
-		return nil, nil, false
-	case it.read == it.count-1 && len(b) < len(it.section):
-		return nil, nil, false
+	b = b[:end:end]
+	r.Attributes = int8(head[at&(headLen-1)])
+
+	timestampDelta, deltaAt := shortVarint(head, at+1)
+	delta, keyLenAt := shortVarint(head, deltaAt)
+	if timestampDelta&notShort|delta&notShortCount == 0 {
+		timestampDelta = timestampDelta>>1 ^ -(timestampDelta & 1)
+		delta >>= 1
+	} else { // the batch spans over 8 s, or has over 8,000 offsets
+		timestampDelta, deltaAt = fastVarint(head[:], at+1)
+		delta, keyLenAt = fastVarint(head[:], deltaAt)
+	}
+	if keyLenAt < 0 || delta <= int(it.previousDelta) || delta > int(it.lastDelta) {
+		return it.nextOther(r)
 	}
 	r.Offset = it.baseOffset + int64(delta)
 	r.Timestamp = it.baseTimestamp + int64(timestampDelta)
 	if it.logAppendTime {
 		r.Timestamp = it.appendTime
 	}
+
+	keyLen, at := shortVarint(head, keyLenAt)
+	key, at = shortBytes(b, at, keyLen)
+	if at+2 > len(b) { // the value's length and the header count
+		return it.nextOther(r)
+	}
+	valueLen := int(b[at])
+	at++
+	if valueLen >= 0x80 {
+		valueLen = valueLen&0x7f | int(b[at])<<7
+		at++
+	}
+	value, at = shortBytes(b, at, valueLen)
+
+	if at == len(b)-1 && b[at] == 0 {
+		r.headerCount = 0
+		if r.headers != nil {
+			r.headers = nil
+		}
+	} else if !r.takeHeaders(b, at) {
+		return it.nextOther(r)
+	}
 	it.previousDelta = int32(delta)
-	it.at = len(b)
+	it.at += len(b)
 	it.read++
 	return key, value, true
+}
+
+// These describe a result of shortVarint.
+const (
+	notShort      = 1 << 14      // the continuation bit of its second byte
+	notShortCount = notShort | 1 // or it is negative
+	nullLength    = 1            // -1
+)
+
+// shortVarint reads up to two bytes of a varint, and leaves it zigzag-encoded.
+func shortVarint(head *[headLen]byte, at int) (encoded, next int) {
+	encoded = int(head[at&(headLen-1)])
+	if encoded < 0x80 {
+		return encoded, at + 1
+	}
+	return encoded&0x7f | int(head[(at+1)&(headLen-1)])<<7, at + 2
+}
+
+// shortBytes reads the bytes whose length is a result of shortVarint. On failure, next is len(b), where no field can follow.
+func shortBytes(b []byte, at, encodedLen int) (field []byte, next int) {
+	switch end := at + encodedLen>>1; {
+	case encodedLen == nullLength:
+		return nil, at
+	case encodedLen&notShortCount != 0 || end > len(b):
+		return nil, len(b)
+	default:
+		return b[at:end:end], end
+	}
+}
+
+// takeHeaders reports whether the record b has valid headers from their count on, which is at a position.
+func (r *Record) takeHeaders(b []byte, at int) bool {
+	r.headerCount, at = fastVarint(b, at)
+	if r.headerCount <= 0 {
+		return false
+	}
+	r.headers = b[at:]
+	return skipHeaders(b, at, r.headerCount) == len(b)
 }
 
 // skipHeaders returns the position after count headers. If they are invalid, the

@@ -14,8 +14,8 @@ import (
 )
 
 // randomSection returns count encoded records with occasional invalid or unusual
-// fields.
-func randomSection(random *rand.Rand, count int) []byte {
+// fields. Their offsets are stride apart.
+func randomSection(random *rand.Rand, count, stride int) []byte {
 	var section []byte
 	rare := func() bool { return random.IntN(60) == 0 }
 	number := func(b []byte, n int64) []byte {
@@ -26,12 +26,15 @@ func randomSection(random *rand.Rand, count int) []byte {
 	}
 	bytes := func(b []byte) []byte {
 		n := random.IntN(4) - 1
+		if random.IntN(4) == 0 { // around the limits of one and two bytes
+			n += []int{62, 62, 62, 8190}[random.IntN(4)]
+		}
 		b = number(b, int64(n))
 		return append(b, make([]byte, max(n, 0))...)
 	}
 	for i := range count {
-		r := number([]byte{byte(random.IntN(2))}, random.Int64N(1<<20)-1<<19)
-		r = number(r, int64(i))
+		r := number([]byte{byte(random.IntN(2))}, (random.Int64N(1<<30)-1<<29)>>random.IntN(30))
+		r = number(r, int64(i*stride))
 		r = bytes(bytes(r))
 		headers := max(0, random.IntN(6)-2)
 		r = number(r, int64(headers))
@@ -57,42 +60,33 @@ func TestFastPathMatchesSlowPath(t *testing.T) {
 	random := rand.New(rand.NewPCG(testseed.Add(t, 3), 4))
 	fastCount, failed := 0, 0
 	for range 20_000 {
-		count := 1 + random.IntN(6)
+		count, stride := 1+random.IntN(6), 1<<random.IntN(14)
 		fast := Records{
-			section: randomSection(random, count), count: count, previousDelta: -1,
-			baseOffset: 100, baseTimestamp: 1000, lastDelta: int32(count - 1), logAppendTime: random.IntN(4) == 0, appendTime: 7,
+			section: randomSection(random, count, stride), count: count, previousDelta: -1,
+			baseOffset: 100, baseTimestamp: 1000, lastDelta: int32((count - 1) * stride), logAppendTime: random.IntN(4) == 0, appendTime: 7,
 		}
 		slow := fast
 		for {
 			var r, want Record
-			before := fast
-			var ok bool
-			if fast.read < fast.count {
-				r.Key, r.Value, ok = fast.nextFast(&r)
-			}
+			ok := fast.Next(&r)
+			require.Equal(t, slow.read < slow.count && slow.nextSlow(&want), ok)
+			require.Equal(t, slow, fast)
 			if !ok {
-				require.Equal(t, before, fast, "a failed fast path must not change the iterator")
-				if fast.read >= fast.count || !fast.nextSlow(&r) {
-					break
-				}
-			} else {
-				fastCount += min(1, r.headerCount)
+				break
 			}
-			require.True(t, slow.nextSlow(&want))
-			want.headers = want.headers[:len(want.headers):len(want.headers)]
-			if want.headerCount == 0 {
+			if r.headers == nil { // the slow path leaves an empty slice
+				fastCount++
 				require.Empty(t, want.headers)
 				want.headers = nil
-				r.headers = nil
 			}
 			require.Equal(t, want, r)
-			require.Equal(t, slow, fast)
+			require.Equal(t, []int{len(r.Key), len(r.Value), len(r.headers)}, []int{cap(r.Key), cap(r.Value), cap(r.headers)})
 		}
 		if fast.err != nil {
 			failed++
 		}
 	}
-	require.Greater(t, fastCount, 10_000, "records with headers on the fast path")
+	require.Greater(t, fastCount, 10_000, "records without headers on the fast path")
 	require.Greater(t, failed, 1_000)
 }
 

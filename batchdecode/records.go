@@ -177,15 +177,9 @@ func (it *Records) Next(r *Record) (ok bool) {
 	return ok
 }
 
-// next is like Next, but returns the key and value instead of storing them.
-func (it *Records) next(r *Record) (key, value []byte, ok bool) {
-	if it.err != nil || it.read >= it.count {
-		return nil, nil, false
-	}
-	if key, value, ok = it.nextFast(r); ok {
-		return key, value, true
-	}
-	ok = it.nextSlow(r)
+// nextOther is next at the end of the batch, after an error, and for an unusual record.
+func (it *Records) nextOther(r *Record) (key, value []byte, ok bool) {
+	ok = it.err == nil && it.read < it.count && it.nextSlow(r)
 	return r.Key, r.Value, ok
 }
 
