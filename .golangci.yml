@@ -83,6 +83,12 @@ linters:
           deny:
             - { pkg: example.com/readcommitted/internal/, desc: use the public API }
             - { pkg: example.com/readcommitted/examples/, desc: each example stands alone }
+        # An example in a package's documentation runs when it is copied too.
+        doc-examples-use-public-api:
+          list-mode: lax
+          files: ["**/example*_test.go"]
+          deny:
+            - { pkg: example.com/readcommitted/internal/, desc: use the public API }
         # A bug in the consumer's filter must not be in the checker too, directly or through a shared package.
         independent-checker:
           list-mode: lax

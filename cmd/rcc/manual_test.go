@@ -99,7 +99,7 @@ func TestManualQuotesCodeThatIsTested(t *testing.T) {
 	t.Parallel()
 	sources := slices.Concat(goSources(t, "examples", true), goSources(t, "rcconsumer", true), goSources(t, "rckafkago", true))
 	code := strings.ReplaceAll(strings.Join(sources, ""), "\t", "")
-	for _, guide := range []string{"brokers", "recipes", "switching"} {
+	for _, guide := range []string{"brokers", "filter", "recipes", "switching"} {
 		page := readManualPage(t, filepath.Join(repositoryRoot, "docs", guide+".md"))
 		blocks := captures(regexp.MustCompile("(?s)```go\n(.*?)```"), page.text)
 		require.NotEmpty(t, blocks, guide)
