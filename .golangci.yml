@@ -72,6 +72,7 @@ linters:
             - example.com/readcommitted/internal/kgovalue$ # typed access to the public OptValue
             - example.com/readcommitted/internal/progress$ # the worker's own format, which rcc reads too
             - example.com/readcommitted/internal/produced$ # the consumer tells it how each record is produced
+            - example.com/readcommitted/internal/readable$ # the worker tells a table when an input was readable
             - example.com/readcommitted/internal/topicname$ # the identity that CommitRecords and EndAfter document
           deny:
             - pkg: example.com/readcommitted/internal/
