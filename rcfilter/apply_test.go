@@ -2,7 +2,9 @@ package rcfilter_test
 
 import (
 	"errors"
+	"math"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -17,6 +19,7 @@ type exchange struct {
 	broker int32
 	req    *kmsg.FetchRequest
 	resp   *kmsg.FetchResponse
+	took   time.Duration
 }
 
 func exchangeOf(f *rcfilter.Filter, log *partitionLog) exchange {
@@ -29,7 +32,7 @@ func exchangeOf(f *rcfilter.Filter, log *partitionLog) exchange {
 }
 
 func (x exchange) applyTo(f *rcfilter.Filter) error {
-	return f.Apply(rcfilter.NewFetch(x.broker, x.req, x.resp, 0))
+	return f.Apply(rcfilter.NewFetch(x.broker, x.req, x.resp, x.took))
 }
 
 // Each fault comes during a wait for a marker. The filter must return nothing, and then go on with correct exchanges.
@@ -95,4 +98,80 @@ func TestWarnGetsAWrongList(t *testing.T) {
 	require.Empty(t, c.offsets[0])
 	require.Len(t, warnings, 1)
 	require.ErrorContains(t, warnings[0], `anomaly "missing" in the transaction of producer ID 7 at offset 0`)
+}
+
+// Producer 8 holds the LSO below the marker of producer 7, whose abort the list omits. The first look-ahead is lost.
+func TestFailedLookAheadIsRepeated(t *testing.T) {
+	const maxWait = 5 * time.Second // kgo's default
+	for name, test := range map[string]struct {
+		failsAt, later int64
+		bufferBytes    int
+	}{"at the LSO": {2, 0, 0}, "above the LSO, without copies": {5, 5, 1}} {
+		t.Run(name, func(t *testing.T) {
+			log := logOf(t, batchtest.Data(0, 0).Txn(7), batchtest.Data(1, 1))
+			log.append(t, largeTxnAt(2, 8, 1+int(test.later))...)
+			log.append(t, batchtest.Abort(3+test.later, 7))
+			log.lso = 2
+			f, hasFailed := rcfilter.New(rcfilter.Config{BufferBytes: test.bufferBytes}), false
+			var got []int64
+			for range 12 {
+				x := exchangeOf(f, log)
+				x.req.MaxWaitMillis = int32(maxWait.Milliseconds())
+				x.took = time.Millisecond
+				switch offset, level := f.Next(); {
+				case level == 0 && offset == test.failsAt && !hasFailed:
+					hasFailed = true
+					x.resp = nil
+				case level == 1 && offset == log.lso:
+					x.took += maxWait
+				}
+				if err := x.applyTo(f); err != nil {
+					require.ErrorIs(t, err, rcfilter.ErrRetry)
+					require.NotContains(t, err.Error(), "HidesMarkers")
+				}
+				for r := range f.Records() {
+					got = append(got, r.Offset)
+				}
+			}
+			require.True(t, hasFailed)
+			require.Equal(t, []int64{1}, got)
+		})
+	}
+}
+
+func TestResponseAtTheBrokersLimitStarvesNoPartition(t *testing.T) {
+	f := rcfilter.New(rcfilter.Config{})
+	x := exchangeOf(f, logOf(t, batchtest.Data(0, 0)))
+	x.req.MaxBytes = math.MaxInt32
+	x.req.Topics[0].Partitions[0].PartitionMaxBytes = partitionMaxBytes
+	x.resp.Topics[0].Partitions[0].RecordBatches = nil
+	x.resp.Topics[0].Partitions = append(x.resp.Topics[0].Partitions, kmsg.FetchResponseTopicPartition{Partition: 1, RecordBatches: make([]byte, 55<<20)})
+	x.took = time.Minute
+	require.NoError(t, x.applyTo(f))
+}
+
+func TestRequestByNameMayFollowOneByID(t *testing.T) {
+	log, f := logOf(t), rcfilter.New(rcfilter.Config{})
+	require.NoError(t, exchangeOf(f, log).applyTo(f))
+	x := exchangeOf(f, log)
+	x.req.Topics[0].TopicID = [16]byte{}
+	x.resp.Version = 12
+	require.NoError(t, x.applyTo(f))
+}
+
+func TestBreakInRecordsDecodesNothingAgain(t *testing.T) {
+	f := rcfilter.New(rcfilter.Config{})
+	require.NoError(t, exchangeOf(f, logOf(t, batchtest.Data(0, 99).Codec(batchtest.Zstd))).applyTo(f))
+	next := int64(0)
+	allocations := testing.AllocsPerRun(90, func() {
+		for r := range f.Records() {
+			if r.Offset == next {
+				next++
+			}
+			break
+		}
+	})
+	require.EqualValues(t, 91, next)
+	require.Zero(t, allocations)
+	require.Len(t, f.KgoRecords(), 9)
 }

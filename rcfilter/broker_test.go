@@ -136,9 +136,11 @@ func (c *client) request(level int8) {
 }
 
 // largeTxn returns a transaction of batches of one record of 256 KiB, without its marker.
-func largeTxn(producer int64, batches int) (entries []batchtest.Entry) {
+func largeTxn(producer int64, batches int) []batchtest.Entry { return largeTxnAt(0, producer, batches) }
+
+func largeTxnAt(first, producer int64, batches int) (entries []batchtest.Entry) {
 	value := make([]byte, 256<<10)
-	for offset := range int64(batches) {
+	for offset := first; offset < first+int64(batches); offset++ {
 		entries = append(entries, batchtest.Data(offset, offset).Txn(producer).With(batchtest.Record{Offset: offset, Value: value}))
 	}
 	return entries
