@@ -24,8 +24,10 @@ import (
 type orders struct {
 	history *history
 	topic   string
-	members []func() // each stops one
-	checked atomic.Int64
+	// producer is idempotent, so that it can retry after a broker's restart.
+	producer *kafkatest.Producer
+	members  []func() // each stops one
+	checked  atomic.Int64
 
 	mu     sync.Mutex
 	states map[string][]string // of each key, from its first write; "" is no value
@@ -52,6 +54,7 @@ func (o *orders) begin() {
 
 func (o *orders) create() {
 	c, t := o.history.c, o.history.t
+	o.producer = c.Producer(t, kafkatest.ProducerConfig{Idempotent: true})
 	_, err := c.Admin().CreateTopic(t.Context(), orderPartitions, int16(len(c.Addrs())), nil, o.topic)
 	require.NoError(t, err)
 	for partition := range int32(orderPartitions) {
@@ -91,7 +94,7 @@ func (o *orders) write() {
 		key := strconv.Itoa(i)
 		b.Records = append(b.Records, kafkatest.Record{Key: []byte(key), Value: fmt.Append(nil, len(o.statesOf(key))-1)})
 	}
-	h.c.Produce(h.t, o.topic, h.random.Int32N(orderPartitions), b)
+	o.producer.Produce(h.t, o.topic, h.random.Int32N(orderPartitions), b)
 }
 
 func (o *orders) handle(ctx context.Context, r *kgo.Record) error {
