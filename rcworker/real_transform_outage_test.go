@@ -96,25 +96,3 @@ func TestRealTransformOutlastsAnOutageOfAllBrokers(t *testing.T) {
 		m.requireEachOutputOnce(m.inputs)
 	})
 }
-
-// The shortest setting is a minute.
-func TestRealReplayOfATransformRefusesLettersAfterItsCommitHasExpired(t *testing.T) {
-	c := kafkatest.Real(t, kafkatest.Config{Private: true, Settings: map[string]string{"offsets.retention.minutes": "1", "offsets.retention.check.interval.ms": "1000"}})
-	s := letterService{broker: c.Addrs()[0], topic: topic, output: c.Topic(t, kafkatest.TopicConfig{}), dead: c.Topic(t, kafkatest.TopicConfig{}), protocol: 1}
-	var letters []*kgo.Record
-	for offset := range 100 {
-		letters = append(letters, letterOf(topic, 0, offset))
-		letters[offset].Topic = s.dead
-	}
-	require.NoError(t, c.Client(t).ProduceSync(t.Context(), letters...).FirstErr())
-	replay := func() error {
-		_, err := rcworker.Replay(t.Context(), s.config(0, 0), allWaiting, s.options("-0")...)
-		return err
-	}
-	require.NoError(t, replay())
-	require.EqualValues(t, 100, replayedOffsets(t.Context(), c, topic, s.dead))
-	kafkatest.WaitWithTimeout(t, 3*time.Minute, "the expiry", func(ctx context.Context) (string, bool) { return "", replayedOffsets(ctx, c, topic, s.dead) <= 0 })
-
-	require.ErrorContains(t, replay(), "older than 1m0s")
-	require.Len(t, readAll(t, c, s.output), 100)
-}

@@ -34,7 +34,7 @@ func TestAuditAllTopicsFlags(t *testing.T) {
 		require.Len(t, report.Partitions, 4)
 		require.EqualValues(t, 3, report.Partitions[2].From)
 	}
-	for _, arg := range []string{"orders", "-p0", "--from=3", "--until=3"} {
+	for _, arg := range []string{"orders", "-p0", "--from=3", "--from=+3", "--until=3"} {
 		requireExit(t, cli.ExitUsage, "check", "audit", "--all-topics", b, arg)
 	}
 }

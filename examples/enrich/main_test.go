@@ -4,6 +4,7 @@ package main
 
 import (
 	"fmt"
+	"net"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -46,4 +47,12 @@ func TestEachOrderGetsTheValuesOfItsTime(t *testing.T) {
 			`{"article":"tea","currency":"CHF","cents":800,"similar":["juice"]}`,
 		}, servicetest.Values(t, c, "enriched"))
 	})
+}
+
+func TestServesLivenessWhileItsTablesLoad(t *testing.T) {
+	silentBroker, err := net.Listen("tcp", "127.0.0.1:0")
+	require.NoError(t, err)
+	defer silentBroker.Close()
+	p := servicetest.Start(t, "BROKER="+silentBroker.Addr().String(), "LISTEN=127.0.0.1:0")
+	p.AwaitPage("/healthz?live=1", `"ready":false,"live":true`)
 }

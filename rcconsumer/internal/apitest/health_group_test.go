@@ -139,7 +139,7 @@ func TestMemberIsNotReadyBeforeJoin(t *testing.T) {
 			time.Sleep(time.Minute)
 		}
 		_, r := hc.WaitForCause(t, rcconsumer.CauseStarting)
-		require.Equal(t, "starting: the member has not joined group g yet; since 2000-01-01T00:00:00Z", r.Text)
+		require.Equal(t, "group g: starting: the member has not joined group g yet; since 2000-01-01T00:00:00Z", r.Text)
 		reject.Remove()
 		hc.WaitHealthy(t)
 	}, "range", "KIP-848")

@@ -2,6 +2,7 @@ package offsettest
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -27,6 +28,9 @@ func (*lossLog) Level() kgo.LogLevel { return kgo.LogLevelWarn }
 func (l *lossLog) Log(_ kgo.LogLevel, _ string, keyvals ...any) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	if i := slices.Index(keyvals, "group"); i >= 0 {
+		keyvals = keyvals[:i]
+	}
 	if n := len(keyvals); n > 0 && keyvals[0] == "loss" {
 		l.lines = append(l.lines, fmt.Sprintf("%v %v %v", keyvals[1], keyvals[n-3], keyvals[n-1]))
 	}

@@ -24,7 +24,7 @@ func (f *auditFlags) validateTopics(topics []string) error {
 		return &cli.UsageError{Err: errors.New("--all-topics and TOPIC are mutually exclusive")}
 	case len(f.partitions.List) > 0:
 		return &cli.UsageError{Err: errors.New("--all-topics and --partitions are mutually exclusive")}
-	case f.from.Kind == cli.AtOffset, f.until.Kind == cli.AtOffset:
+	case f.from.Kind == cli.AtOffset, f.from.Kind == cli.AfterStart, f.until.Kind == cli.AtOffset:
 		return &cli.UsageError{Err: errors.New("--all-topics takes no offset in --from or --until"), Hint: "use a time, as in --from @-1h, or name the topics"}
 	}
 	return nil

@@ -125,7 +125,7 @@ func TestInvalidProperties(t *testing.T) {
 		},
 		{"refused", "ssl.crl.location=a", nil, "f:1: ssl.crl.location: not supported; certificate revocation lists are not checked"},
 		{"group", "", []string{"group.id=g"}, "-X group.id: has no effect on this command; set the consumer group with -g GROUP"},
-		{"start", "", []string{"auto.offset.reset=earliest"}, "-X auto.offset.reset: has no effect on this command; set the start position with --from start, end, OFFSET, -N or @TIME"},
+		{"start", "", []string{"auto.offset.reset=earliest"}, "-X auto.offset.reset: has no effect on this command; set the start position with --from start, end, OFFSET, +N, -N or @TIME"},
 		{"number", "fetch.min.bytes=-1\nfetch.max.wait.ms=many", nil, "f:1: fetch.min.bytes: want a number from 1 to 2147483647\nf:2: fetch.max.wait.ms: want a number from 10 to 300000"},
 		{"receive", "fetch.max.bytes=2000\nreceive.message.max.bytes=1999", nil, "f:2: receive.message.max.bytes: must be at least fetch.max.bytes (2000)"},
 		{"brokers", "bootstrap.servers=a:b", nil, "f:1: bootstrap.servers: want HOST:PORT,..."},

@@ -187,7 +187,7 @@ var knownNames = sync.OnceValue(func() []string {
 // Hints for properties that have no effect.
 const (
 	hintGroup       = "set the consumer group with -g GROUP"
-	hintOffsetReset = "set the start position with --from start, end, OFFSET, -N or @TIME"
+	hintOffsetReset = "set the start position with --from start, end, OFFSET, +N, -N or @TIME"
 	hintCommit      = "offsets of printed records are committed only with -g"
 	hintProducer    = "remove this producer setting"
 	hintBroker      = "remove this broker setting"

@@ -58,7 +58,7 @@ func NewTimelineCommand(a *cli.App) *cobra.Command {
 	tl := &timeline{Schema: "readcommitted.chart/1", app: a, from: cli.FromFlag(), until: cli.UntilFlag()}
 	flags := cmd.Flags()
 	tl.from.Until = tl.until
-	flags.VarP(tl.from, "from", "o", "start position; -N is N offsets before the end")
+	flags.VarP(tl.from, "from", "o", "start position; +N is N offsets after the start, and -N before the end")
 	flags.VarP(tl.until, "until", "e", "end position, exclusive")
 	flags.IntVar(&tl.rows, "rows", 10, "give at most `N` producers their own row")
 	flags.IntVar(&tl.width, "width", 0, "fit text and JSON to `N` characters (default: the terminal's width, or 80)")
