@@ -13,9 +13,8 @@ import (
 )
 
 func TestContextOfAnEndedMixedBatchIsNotRetained(t *testing.T) {
-	w := &Worker{storesOwnOffsets: true, base: context.Background()}
-	w.halted, w.halt = context.WithCancelCause(context.Background())
-	defer w.halt(nil)
+	w := &Worker{storesOwnOffsets: true, base: context.Background(), stop: newStop()}
+	defer w.stop.halt(nil)
 	c := w.newCallContextLocked()
 	c.end(errBatchEnded)
 	ended := weak.Make(c)

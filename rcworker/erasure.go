@@ -17,48 +17,48 @@ import (
 // This file erases the descriptions that a worker without Config.IsolateKeys inherits. It may repeat a key's
 // earlier records and not its later ones, which a next owner with the option must then not skip.
 
-func (w *Worker) holdForErasureLocked(p *tracker.Partition, metadata string, _ int64) {
+func (m *marker) holdForErasureLocked(p *tracker.Partition, metadata string, _ int64) {
 	if progress.IsDescription(metadata) {
-		w.erasures[p] = nil
-		w.tracker.Hold(p, true)
+		m.erasures[p] = nil
+		m.w.tracker.Hold(p, true)
 	}
 }
 
 // scheduleErasureLocked takes the first record of a poll. The erasure is an ordinary commit up to the
 // assignment's first record, so the consumer checks its ownership and its log, and later commits can follow a rewind.
-func (w *Worker) scheduleErasureLocked(p *tracker.Partition, first *kgo.Record) {
-	if before, held := w.erasures[p]; held && before == nil {
-		w.erasures[p] = &kgo.Record{Topic: first.Topic, Partition: p.Key().Partition, Offset: first.Offset - 1, LeaderEpoch: first.LeaderEpoch}
-		signal(w.erasureDue)
+func (m *marker) scheduleErasureLocked(p *tracker.Partition, first *kgo.Record) {
+	if before, held := m.erasures[p]; held && before == nil {
+		m.erasures[p] = &kgo.Record{Topic: first.Topic, Partition: p.Key().Partition, Offset: first.Offset - 1, LeaderEpoch: first.LeaderEpoch}
+		signal(m.erasureDue)
 	}
 }
 
 // eraseDescriptions retries until ctx is done. Meanwhile the other partitions go on.
-func (w *Worker) eraseDescriptions(ctx context.Context) {
+func (m *marker) eraseDescriptions(ctx context.Context) {
 	for {
 		select {
 		case <-ctx.Done():
 			return
-		case <-w.erasureDue:
+		case <-m.erasureDue:
 		}
 		var errs []error
-		for _, partitions := range w.dueErasures() {
-			errs = append(errs, w.erase(ctx, partitions))
+		for _, partitions := range m.dueErasures() {
+			errs = append(errs, m.erase(ctx, partitions))
 		}
 		if err := errors.Join(errs...); err != nil && ctx.Err() == nil {
-			w.log.warn("partitions wait for a commit that erases the metadata of IsolateKeys", "err", err)
+			m.w.log.warn("partitions wait for a commit that erases the metadata of IsolateKeys", "err", err)
 			contexts.Sleep(ctx, commitBackoff)
-			signal(w.erasureDue)
+			signal(m.erasureDue)
 		}
 	}
 }
 
 // dueErasures groups them by topic, because a commit returns only its first error.
-func (w *Worker) dueErasures() map[string]map[*tracker.Partition]*kgo.Record {
-	w.mu.Lock()
-	defer w.mu.Unlock()
+func (m *marker) dueErasures() map[string]map[*tracker.Partition]*kgo.Record {
+	m.w.mu.Lock()
+	defer m.w.mu.Unlock()
 	due := make(map[string]map[*tracker.Partition]*kgo.Record)
-	for p, before := range w.erasures {
+	for p, before := range m.erasures {
 		if before == nil {
 			continue
 		}
@@ -70,7 +70,8 @@ func (w *Worker) dueErasures() map[string]map[*tracker.Partition]*kgo.Record {
 	return due
 }
 
-func (w *Worker) erase(ctx context.Context, partitions map[*tracker.Partition]*kgo.Record) error {
+func (m *marker) erase(ctx context.Context, partitions map[*tracker.Partition]*kgo.Record) error {
+	w := m.w
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	err := w.consumer.CommitRecords(ctx, slices.Collect(maps.Values(partitions))...)
@@ -80,7 +81,7 @@ func (w *Worker) erase(ctx context.Context, partitions map[*tracker.Partition]*k
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for p := range partitions {
-		delete(w.erasures, p)
+		delete(m.erasures, p)
 		w.tracker.Hold(p, false)
 	}
 	w.useRoomLocked()

@@ -7,16 +7,16 @@ import (
 )
 
 // flush suspends kgo.ProducerLinger until the producer's buffer is empty. It does not wait.
-func (w *Worker) flush() { signal(w.flushDue) }
+func (m *marker) flush() { signal(m.flushDue) }
 
 // runFlushes serves all callers of flush. A Flush of their own would add a third to the CPU time of each ProduceSync.
-func (w *Worker) runFlushes(ctx context.Context) {
+func (m *marker) runFlushes(ctx context.Context) {
 	for {
 		select {
 		case <-ctx.Done():
 			return
-		case <-w.flushDue:
-			_ = w.consumer.Flush(ctx) // the promises get the records' results
+		case <-m.flushDue:
+			_ = m.w.consumer.Flush(ctx) // the promises get the records' results
 		}
 	}
 }

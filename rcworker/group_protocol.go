@@ -9,9 +9,9 @@ import (
 
 // balancerHint is the remedy for INCONSISTENT_GROUP_PROTOCOL. It suggests the most common strategy that
 // the member does not offer yet.
-func (w *Worker) balancerHint() string {
+func balancerHint(opts kgovalue.Source) string {
 	var offered []string
-	for _, b := range kgovalue.Balancers.Of(w.consumer) {
+	for _, b := range kgovalue.Balancers.Of(opts) {
 		offered = append(offered, b.ProtocolName())
 	}
 	hint := "this member offers " + strings.Join(offered, ", ") + "; set kgo.Balancers to the other members' partition.assignment.strategy"

@@ -66,20 +66,16 @@ func callOf(r *kgo.Record) *callContext {
 // stop includes the worker whose handler has produced r. That is a replay, if its handler uses the service's client.
 func (g produceGuard) stop(r *kgo.Record, err error) {
 	if c := callOf(r); c != nil {
-		c.w.halt(err)
+		c.w.stop.halt(err)
 	}
-	g.w.halt(err)
+	g.w.stop.halt(err)
 }
 
-// applyHaltLocked stops Run and all commits if Worker.halt has been called. It runs soon after that call, and before any
+// applyHaltLocked stops Run and all commits if stop.halt has been called. It runs soon after that call, and before any
 // attempt ends, so that no commit passes the input of the handler that has caused it.
 func (w *Worker) applyHaltLocked() {
-	switch {
-	case w.halted.Err() == nil:
-	case w.transactor == nil:
-		w.stopAtLostOutputLocked(context.Cause(w.halted))
-	case !w.transactor.failed:
-		w.transactor.failLocked(context.Cause(w.halted))
+	if w.stop.halted.Err() != nil {
+		w.engine.haltLocked(context.Cause(w.stop.halted))
 	}
 }
 

@@ -24,7 +24,7 @@ func TestPollErrorsFollowNeedsAction(t *testing.T) {
 		consumer, err := rcconsumer.New(c.Options()...)
 		require.NoError(t, err)
 		defer consumer.Close()
-		handler, transform := &Worker{consumer: consumer}, &Worker{consumer: consumer, transactor: new(transactor)}
+		handler, transform := &Worker{consumer: consumer, engine: new(marker)}, &Worker{consumer: consumer, engine: new(transactor)}
 		samples := kafkatest.PollErrors()
 		samples["deleted topic"] = fmt.Errorf("fetch: %w", kerr.UnknownTopicID)
 		for name, err := range samples {

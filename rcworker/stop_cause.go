@@ -108,14 +108,14 @@ func (w *Worker) failLocked(err error) {
 			r.skip = skipAwaitsCommit
 		}
 	}
-	if dropped := w.stopCause.add(stopCause{err, r}); dropped != nil {
+	if dropped := w.stop.cause.add(stopCause{err, r}); dropped != nil {
 		line := &logLine{context.Background(), []any{"err", dropped}}
 		if failure, ok := errors.AsType[*HandlerError](dropped); ok {
 			line.ctx = failure.logContext()
 		}
 		w.log.laterFailures.add(line)
 	}
-	w.stop()
+	w.stop.endPolls()
 }
 
 // truncationHook sees the truncations that no poll returns, as during a drain or while the worker has no room.
@@ -136,7 +136,7 @@ func (w *Worker) recordTruncationLocked(key tracker.Key, consumedTo int64) {
 		pc.reusedBelow = max(pc.reusedBelow, consumedTo)
 		w.contexts[p] = pc
 	}
-	if r := w.stopCause.record; r != nil && r.key == key {
+	if r := w.stop.cause.record; r != nil && r.key == key {
 		r.skip = skipUnproven
 	}
 }
@@ -145,7 +145,7 @@ func (w *Worker) recordTruncationLocked(key tracker.Key, consumedTo int64) {
 func (w *Worker) judgeSkip(revoked map[string][]int32) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	r := w.stopCause.awaitingCommit(revoked)
+	r := w.stop.cause.awaitingCommit(revoked)
 	if r == nil {
 		return
 	}
