@@ -4,8 +4,7 @@
 //
 // The command in cmd/compare measures whole clients against a real broker, and the
 // one in cmd/cost what fast catch-up costs in memory, traffic and waits. The one in
-// cmd/worker compares rcworker with other ways to handle records concurrently, and the
-// one in cmd/bulk its batches with those of a poll loop.
+// cmd/worker compares rcworker with other ways to handle records concurrently.
 //
 // README.md has the method, and docs/performance.md in the repository the main results.
 package bench

@@ -121,8 +121,7 @@
 //     records and compacted offsets ([Consumer.Position], [ReturnOnProgress]).
 //   - The LSO and the high watermark stay current for idle and paused
 //     partitions ([StableOffsetInterval], [Consumer.Lag]). An application can
-//     thus detect that an open transaction blocks it, and wait
-//     with [Consumer.WaitStable].
+//     thus detect that an open transaction blocks it.
 //   - If the markers in the log contradict the aborted transactions in a
 //     Fetch response, the consumer follows the markers and reports an [Anomaly].
 //

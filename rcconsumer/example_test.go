@@ -158,34 +158,6 @@ func ExampleConsumer_Records() {
 	// 4 shipped
 }
 
-// This example waits until the transaction of the record at offset 6 has ended.
-func ExampleConsumer_WaitStable() {
-	ctx := context.Background()
-	brokers, stop := sampleCluster(ctx)
-	defer stop()
-	producer := openTransaction(ctx, brokers)
-	defer producer.Close()
-
-	consumer, err := rcconsumer.New(kgo.SeedBrokers(brokers...), kgo.ConsumeTopics("orders"))
-	if err != nil {
-		log.Fatal(err)
-	}
-	defer consumer.Close()
-	afterRecord := map[string]map[int32]int64{"orders": {0: 7}}
-
-	brief, cancel := context.WithTimeout(ctx, 100*time.Millisecond)
-	defer cancel()
-	fmt.Println("stable while open:", consumer.WaitStable(brief, afterRecord) == nil)
-
-	if err := producer.EndTransaction(ctx, kgo.TryCommit); err != nil {
-		log.Fatal(err)
-	}
-	fmt.Println("stable after the commit:", consumer.WaitStable(ctx, afterRecord) == nil)
-	// Output:
-	// stable while open: false
-	// stable after the commit: true
-}
-
 // This example names the open transaction that holds a partition back.
 func ExampleConsumer_Blocked() {
 	ctx := context.Background()

@@ -27,8 +27,7 @@ import (
 // pacing holds the application's state, on which the deferrals of requests depend. A getter is a method that
 // returns positions, such as Consumer.Position. It is safe for concurrent use.
 type pacing struct {
-	stableWaits atomic.Int32   // calls of WaitStable in progress
-	demand      notify.Waiters // the fetchers that defer a request
+	demand notify.Waiters // the fetchers that defer a request
 
 	use       atomic.Int32 // positionsUndecided, positionsIgnored or positionsRead
 	firstRead sync.Once    // the transition to positionsRead
@@ -79,13 +78,6 @@ func (pc *pacing) expectsPositionRead() bool {
 		pc.use.CompareAndSwap(positionsUndecided, positionsIgnored)
 	}
 	return wasRead
-}
-
-// beginStableWait keeps fetchers from deferring requests until end is called.
-func (pc *pacing) beginStableWait() (end func()) {
-	pc.stableWaits.Add(1)
-	pc.demand.Signal()
-	return func() { pc.stableWaits.Add(-1) }
 }
 
 // recordPositionRead must be called by each getter before it takes its snapshot.
@@ -171,10 +163,9 @@ func (pr *pacer) busy() bool {
 		pr.latest = nil
 	}
 
-	// Under ReturnOnProgress and during WaitStable, the application waits for end offsets, even if it takes no
-	// records.
+	// Under ReturnOnProgress, the application waits for end offsets, even if it takes no records.
 	c := pr.c
-	return pr.latest != nil && !c.cfg.returnOnProgress && c.pacing.stableWaits.Load() == 0 && !c.budget.InDemand()
+	return pr.latest != nil && !c.cfg.returnOnProgress && !c.budget.InDemand()
 }
 
 // deferRequest records that a request is deferred, and signals wake once that must end. A poll that

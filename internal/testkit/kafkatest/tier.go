@@ -36,6 +36,13 @@ func SkipIfShort(t testing.TB, reason string) {
 	}
 }
 
+// Slow skips a test under -short, and so in the gate's race steps, where it would take ten times as long. It is for a test
+// that takes over a third of a second, unless that is a random history, or no other test reaches some of its code.
+func Slow(t testing.TB) {
+	t.Helper()
+	SkipIfShort(t, "slow")
+}
+
 // LocalTier skips a test that needs more than Go, unless KAFKA_TEST is set.
 func LocalTier(t testing.TB, reason string) {
 	t.Helper()

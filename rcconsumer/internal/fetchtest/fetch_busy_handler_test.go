@@ -12,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"example.com/readcommitted/internal/testkit/batchtest"
+	"example.com/readcommitted/internal/testkit/kafkatest"
 	"example.com/readcommitted/internal/testkit/kgotest"
 	"example.com/readcommitted/internal/testkit/testnet"
 	"example.com/readcommitted/rcconsumer"
@@ -77,6 +78,7 @@ func (s *liveStream) tail(c rctest.DirectClient, n, perPoll int, handler time.Du
 }
 
 func TestBusyHandlerCausesAboutAsManyFetchesAsWithKgo(t *testing.T) {
+	kafkatest.Slow(t)
 	kgotest.SkipUnlessTested(t)
 	const records, partitions = 400, 6
 	for _, test := range []struct {
@@ -203,20 +205,9 @@ func TestLoopToTheEndMissesNoRecords(t *testing.T) {
 	}
 }
 
-func TestWaitStableInABusyHandlerTakesOneRoundTrip(t *testing.T) {
-	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
-		stream := newLiveStream(env, 0, 1)
-		_, c := rctest.NewBacklog(env, nearby)
-		startService(c)
-		stream.send(12)
-		began := time.Now()
-		require.NoError(t, c.WaitStable(t.Context(), map[string]map[int32]int64{rctest.Topic: {0: 12}}))
-		require.LessOrEqual(t, time.Since(began), 2*nearby.RoundTrip)
-	})
-}
-
 // A record-by-record handler is never too busy for live records, whether they come alone or together.
 func TestLiveStreamOvertakesABacklogOfSmallRecords(t *testing.T) {
+	kafkatest.Slow(t)
 	const handler = 10 * time.Millisecond
 	for _, backlogBatches := range []int64{15, 100} {
 		for _, together := range []int64{1, 5} {
@@ -272,6 +263,7 @@ func (c watchedConsumer) PollRecords(ctx context.Context, n int) kgo.Fetches {
 }
 
 func TestSlowHandlerCausesFewFetchesEvenIfItReadsItsPositions(t *testing.T) {
+	kafkatest.Slow(t)
 	t.Parallel()
 	for perPoll, handler := range map[int]time.Duration{1: 20 * time.Millisecond, 10: 350 * time.Millisecond, 0: 100 * time.Millisecond} {
 		t.Run(fmt.Sprint(handler, " per ", perPoll), func(t *testing.T) {

@@ -67,7 +67,6 @@ func TestCaughtUpBesideOverlappingTransactions(t *testing.T) {
 			require.GreaterOrEqual(t, pos.Next, lso)
 			require.Less(t, pos.Next, l.stub.LSO, "no batch waits")
 			require.Equal(t, pos.Next, pos.LastStableOffset)
-			require.NoError(t, c.WaitStable(t.Context(), rctest.Targets(l.stub.LSO)))
 		}
 	})
 }
@@ -133,7 +132,7 @@ func TestEarlierWaitLeavesNoRecentLSO(t *testing.T) {
 		rctest.Read(t, c, 30)
 
 		commit(200)
-		require.NoError(t, c.WaitStable(t.Context(), rctest.Targets(end)))
+		rctest.Eventually(t, "the new end", func() bool { return rctest.Position(c).HighWatermark >= end })
 		env.Sleep(100 * time.Millisecond)
 		records := 0
 		for !rctest.Position(c).CaughtUp() {
@@ -166,7 +165,7 @@ func TestEndedOverlapLeavesNoRecentLSO(t *testing.T) {
 			log = append(log, rctest.RecordOf(end+i, producer).Size(100_000))
 		}
 		env.AppendLog(l.stub, append(log, batchtest.Commit(end+records, producer))...)
-		require.NoError(t, c.WaitStable(t.Context(), rctest.Targets(end+records+1)))
+		rctest.Eventually(t, "the new end", func() bool { return rctest.Position(c).HighWatermark >= end+records+1 })
 		env.Sleep(100 * time.Millisecond)
 		polled := 0
 		for !rctest.Position(c).CaughtUp() {

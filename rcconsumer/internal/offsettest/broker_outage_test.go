@@ -314,24 +314,6 @@ func TestOutageNeedsNoAction(t *testing.T) {
 	}
 }
 
-func TestWaitStableOutlastsAnOutage(t *testing.T) {
-	t.Parallel()
-	for name, kind := range outageKinds() {
-		t.Run(name, func(t *testing.T) {
-			withOutageTest(t, kind, func(o *outageTest) {
-				c := o.consumer()
-				rctest.Read(o.t, c, 1)
-				o.takeDown(0, 1)
-				done := rctest.StartWaitStable(c, o.t.Context(), rctest.Targets(2))
-				rctest.RequireStillWaiting(o.t, done, 40*time.Second) // kgo's own retries end earlier
-				o.bringUp()
-				o.produce()
-				require.NoError(o.t, rctest.WaitResult(o.t, done, rctest.Timeout))
-			})
-		})
-	}
-}
-
 func TestRejectedCertificateNeedsActionOnlyAfterAMinute(t *testing.T) {
 	t.Parallel()
 	for name, poll := range map[string]func(*rcconsumer.Consumer, context.Context) error{
@@ -374,16 +356,14 @@ func TestRejectedCertificateNeedsActionOnlyAfterAMinute(t *testing.T) {
 // TestRealLoginFailureIsReportedWithBackoff has the settings that kfake treats unlike Kafka.
 func TestWrongSecuritySettingIsReported(t *testing.T) {
 	t.Parallel()
-	closed := func(err error) bool { return errors.As(err, new(*kgo.ErrFirstReadEOF)) }
 	for name, test := range map[string]struct {
 		listener, client security
 		otherCA          bool
-		is               func(error) bool
 		cause            rcconsumer.Cause
 	}{
-		"no TLS":     {listener: security{tls: true}, is: closed, cause: rcconsumer.CauseUnreachable},
-		"no SASL":    {listener: security{password: "secret"}, is: closed, cause: rcconsumer.CauseUnreachable},
-		"unknown CA": {listener: security{tls: true}, client: security{tls: true}, otherCA: true, is: broker.IsTLS, cause: rcconsumer.CauseAuthentication},
+		"no TLS":     {listener: security{tls: true}, cause: rcconsumer.CauseUnreachable},
+		"no SASL":    {listener: security{password: "secret"}, cause: rcconsumer.CauseUnreachable},
+		"unknown CA": {listener: security{tls: true}, client: security{tls: true}, otherCA: true, cause: rcconsumer.CauseAuthentication},
 	} {
 		t.Run(name, func(t *testing.T) {
 			withOutageTest(t, outageKind{security: test.listener}, func(o *outageTest) {
@@ -393,10 +373,9 @@ func TestWrongSecuritySettingIsReported(t *testing.T) {
 				}
 				o.opts = o.connectOptions(test.client)
 				c := o.consumer()
-				err := rctest.WaitResult(o.t, rctest.StartWaitStable(c, o.t.Context(), rctest.Targets(1)), rctest.Timeout)
-				require.True(o.t, test.is(err), "%v", err)
+				require.Error(o.t, c.Ping(o.t.Context()))
 				rctest.Eventually(o.t, "the health cause", func() bool { return slices.Contains(rctest.Causes(c.Health()), test.cause) })
-				err = rctest.Poll(c, 10*time.Second).Err()
+				err := rctest.Poll(c, 10*time.Second).Err()
 				require.Equal(o.t, test.cause == rcconsumer.CauseAuthentication, rcconsumer.NeedsAction(err), "%v", err)
 			})
 		})

@@ -1,7 +1,6 @@
 package offsettest
 
 import (
-	"context"
 	"testing"
 	"time"
 
@@ -196,10 +195,6 @@ func TestStuckLSOIsReportedWithAge(t *testing.T) {
 		require.Equal(t, int64(2), l.HeldBack())
 		require.InDelta(t, rctest.LongIdle.Seconds(), time.Since(l.StableSince).Seconds(), 5)
 		require.Less(t, time.Since(l.UpdatedAt), 5*time.Second)
-
-		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-		defer cancel()
-		require.ErrorContains(t, c.WaitStable(ctx, rctest.Targets(3)), "topic t partition 0: last stable offset 1, target 3")
 	})
 }
 
@@ -219,14 +214,12 @@ func TestHangingTransactionBlocksUntilAborted(t *testing.T) {
 		require.Equal(t, int64(98), rctest.Position(c).HeldBack())
 		since := rctest.Position(c).StableSince
 		require.Greater(t, time.Since(since), 9*time.Minute)
-		done := rctest.StartWaitStable(c, t.Context(), rctest.Targets(101))
 		env.Update(func() {
 			stub.LSO = 101
 			stub.HW = 101
 			stub.Aborted = batchtest.Aborted(1, 2)
 		})
 		require.Equal(t, rctest.OffsetRange(3, 99), rctest.ReadOffsets(t, c, 97))
-		require.NoError(t, rctest.WaitResult(t, done, time.Second))
 		rctest.WaitForPosition(t, c, 101)
 		require.Zero(t, rctest.Position(c).HeldBack())
 		require.True(t, rctest.Position(c).StableSince.After(since))

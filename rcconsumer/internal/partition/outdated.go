@@ -116,7 +116,7 @@ func (p *State) ApplyEnd(q EndOffsetsQuery, end int64) (backlog bool) {
 		if p.env.ReadUncommitted {
 			lso = -1
 		}
-		p.events.LSOChanged = p.updateEndOffsetsLocked(p.endOffsetsEpoch, -1, lso, end, now)
+		p.updateEndOffsetsLocked(p.endOffsetsEpoch, -1, lso, end, now)
 		p.events.Moved = p.positionLocked().CaughtUp() // if this is its first end offset
 	}
 

@@ -132,10 +132,9 @@ func TestApplyEnd(t *testing.T) {
 			if test.newLeader {
 				f.p.SetLeader(2, 3)
 			}
-			ev := f.eventsOf(func() { require.Equal(t, test.backlog, f.p.ApplyEnd(q, test.end)) })
+			require.Equal(t, test.backlog, f.p.ApplyEnd(q, test.end))
 			pos := f.p.Snapshot().Position
 			require.Equal(t, []int64{test.lso, test.highWatermark}, []int64{pos.LastStableOffset, pos.HighWatermark})
-			require.Equal(t, test.lso != 10, ev.LSOChanged)
 			require.Equal(t, test.backlog, f.outdated())
 			require.Equal(t, test.mayHaveRecords, f.p.MayHaveRecords(time.Now()))
 			f.pause()

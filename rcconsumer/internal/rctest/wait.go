@@ -67,37 +67,24 @@ func OneSecondContext(t *testing.T) context.Context {
 	return ctx
 }
 
-// Targets returns a WaitStable target for partition 0 of [Topic].
-func Targets(target int64) map[string]map[int32]int64 {
-	return map[string]map[int32]int64{Topic: {0: target}}
-}
-
-// StartWaitStable calls WaitStable in a goroutine and returns a channel for the
-// result.
-func StartWaitStable(c *rcconsumer.Consumer, ctx context.Context, want map[string]map[int32]int64) <-chan error { //nolint:revive // mirrors c.WaitStable(ctx, ...)
-	done := make(chan error, 1)
-	go func() { done <- c.WaitStable(ctx, want) }()
-	return done
-}
-
-// RequireStillWaiting requires that WaitStable does not return within d.
+// RequireStillWaiting requires that no result arrives within d.
 func RequireStillWaiting(t *testing.T, done <-chan error, d time.Duration) {
 	t.Helper()
 	select {
 	case err := <-done:
-		require.Fail(t, "WaitStable returned early", "%v", err)
+		require.Fail(t, "the wait returned early", "%v", err)
 	case <-time.After(d):
 	}
 }
 
-// WaitResult waits for WaitStable to return, and returns its error.
+// WaitResult returns the result of a wait.
 func WaitResult(t *testing.T, done <-chan error, within time.Duration) error {
 	t.Helper()
 	select {
 	case err := <-done:
 		return err
 	case <-time.After(within):
-		require.Fail(t, "WaitStable did not return")
+		require.Fail(t, "the wait did not return")
 		return nil
 	}
 }

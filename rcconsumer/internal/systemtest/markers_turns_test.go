@@ -85,7 +85,10 @@ func TestRealCaughtUpAwaitsALargeCommit(t *testing.T) {
 	consumer := rctest.NewConsumer(t, c, consumeFrom(topic, 0, rctest.Exactly(0)), link.Option())
 	records := len(rctest.Read(t, consumer, 30))
 	producer.Commit(t)
-	require.NoError(t, consumer.WaitStable(t.Context(), map[string]map[int32]int64{topic: {0: end}}))
+	rctest.Eventually(t, "the commit marker", func() bool {
+		pos, _ := consumer.Position(topic, 0)
+		return pos.HighWatermark >= end
+	})
 	rctest.Eventually(t, "a part of the second transaction", func() bool { return consumer.Stats()[topic][0].FetchedBytes > 6_000_000 })
 
 	rctest.EventuallyWithin(t, kafkatest.Timeout, "the end", func() bool {

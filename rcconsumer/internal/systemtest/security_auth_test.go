@@ -134,8 +134,8 @@ const (
 	maxDials     = 8 // per deniedWindow
 )
 
-// direct checks that a direct consumer keeps retrying, and that polls, Ping,
-// WaitStable and OnFetchError report the error.
+// direct checks that a direct consumer keeps retrying, and that polls, Ping
+// and OnFetchError report the error.
 func (r badLogin) direct(t *testing.T, c *kafkatest.SecuredCluster, topic string, secrets []string) {
 	consumer, rec := newRecordedConsumer(t, c, append(r.opts, consumeFrom(topic, 0, rctest.Exactly(0)))...)
 	pollErrs := countPollErrors(consumer, topic)
@@ -149,10 +149,6 @@ func (r badLogin) direct(t *testing.T, c *kafkatest.SecuredCluster, topic string
 	require.True(t, r.is(err), "%v", err)
 	rec.requireNoSecrets(t, secrets, fmt.Sprint(err))
 	t.Logf("%d connections in %v; %v", rec.connections(), deniedWindow, err)
-
-	waiting := rctest.StartWaitStable(consumer, t.Context(), map[string]map[int32]int64{topic: {0: 1}})
-	err = rctest.WaitResult(t, waiting, rctest.Timeout)
-	require.True(t, r.is(err), "%v", err)
 }
 
 // InGroup checks a group member. kgo does not join without metadata, so the

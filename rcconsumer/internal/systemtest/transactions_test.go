@@ -173,7 +173,7 @@ func withoutBytes(s rcconsumer.PartitionStats) rcconsumer.PartitionStats {
 	return s
 }
 
-// A fetching consumer, a paused consumer and one that only calls WaitStable all
+// A fetching consumer and a paused consumer both
 // observe the end of the transaction. Source: Kafka's ReplicaManagerTest
 // testReadCommittedFetchLimitedAtLSO.
 func TestRealLSOIsTrackedWithAndWithoutFetching(t *testing.T) {
@@ -184,7 +184,6 @@ func TestRealLSOIsTrackedWithAndWithoutFetching(t *testing.T) {
 	reader := rctest.NewConsumer(t, l.c, consumeFrom(l.topic, 0, rctest.Exactly(0)))
 	paused := rctest.NewConsumer(t, l.c, consumeFrom(l.topic, 0, rctest.Exactly(0)), rcconsumer.StableOffsetInterval(500*time.Millisecond))
 	paused.PauseFetchTopics(l.topic)
-	waiter := rctest.NewConsumer(t, l.c)
 	for name, c := range map[string]*rcconsumer.Consumer{"fetching": reader, "paused": paused} {
 		kafkatest.Wait(t, name, func(context.Context) (string, bool) {
 			p, _ := c.Position(l.topic, 0)
@@ -194,21 +193,7 @@ func TestRealLSOIsTrackedWithAndWithoutFetching(t *testing.T) {
 		require.Equal(t, []int64{0, 0, 3, 3}, []int64{p.Next, p.LastStableOffset, p.HighWatermark, p.HeldBack()}, name)
 		require.Zero(t, c.Lag()[0].OldestUnread, name)
 	}
-	target := map[string]map[int32]int64{l.topic: {0: 4}}
-	short, cancel := context.WithTimeout(t.Context(), time.Second)
-	defer cancel()
-	err := waiter.WaitStable(short, target)
-	require.ErrorIs(t, err, context.DeadlineExceeded)
-	require.ErrorContains(t, err, "last stable offset 0, target 4")
-
-	ctx, cancel := context.WithTimeout(t.Context(), kafkatest.Timeout)
-	defer cancel()
-	all := []<-chan error{rctest.StartWaitStable(waiter, ctx, target), rctest.StartWaitStable(reader, ctx, target), rctest.StartWaitStable(paused, ctx, target)}
-	rctest.RequireStillWaiting(t, all[0], time.Second)
 	w.end(t)
-	for _, done := range all {
-		require.NoError(t, <-done)
-	}
 	require.Equal(t, l.visible(0, false, 0, 4), rctest.NewCollector(reader).PollTo(t, l.topic, 0, 4))
 	kafkatest.Wait(t, "the paused consumer", func(context.Context) (string, bool) {
 		p, _ := paused.Position(l.topic, 0)
