@@ -61,7 +61,7 @@ linters:
             - example.com/readcommitted/internal/recordcopy$
           deny:
             - pkg: example.com/readcommitted/internal/
-              desc: only the allowed internal packages stay compatible between releases
+              desc: an adapter is built on the public API and these few packages
         # The public API is enough to build a framework on the consumer.
         worker-uses-public-api:
           list-mode: lax

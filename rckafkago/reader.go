@@ -70,7 +70,20 @@
 // An unresponsive broker adds the request timeouts. While read-ahead has
 // connections open, the time is at least 5 s, so that they can close first if the
 // broker is at its connection limit. A suspension of the process for over 2 s counts
-// towards none of these times.
+// towards none of these times. If the cluster has no coordinator, the first error takes a
+// minute; check offsets.topic.replication.factor.
+//
+// # Resets
+//
+// Stop all readers before you reset a group's offsets. A suspended reader that has committed
+// 45 notices a reset to 0, and drops its old commits, but it cannot notice a reset to 45 or above.
+//
+// # Costs
+//
+// Each reader prefetches about 1.5 MiB. That can grow to 6 MiB if the program reads a backlog
+// faster than a nearby broker delivers it. All readers of a process together use at most 16 MiB
+// for this growth and for read-ahead. A reader without a group opens three connections instead
+// of one, and closes idle ones after a minute.
 package rckafkago
 
 import (

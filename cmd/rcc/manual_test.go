@@ -43,9 +43,11 @@ func readManual(t *testing.T) (pages []manualPage) {
 	return pages
 }
 
-// readManualWithoutChangelog is for checks that a name exists, because the changelog also names what was removed.
+// readManualWithoutChangelog is for checks that a name exists, because the upgrade steps also name what was removed.
 func readManualWithoutChangelog(t *testing.T) []manualPage {
-	return slices.DeleteFunc(readManual(t), func(p manualPage) bool { return filepath.Base(p.path) == "CHANGELOG.md" })
+	return slices.DeleteFunc(readManual(t), func(p manualPage) bool { 
+		return slices.Contains([]string{"CHANGELOG.md", "upgrading.md"}, filepath.Base(p.path))
+	})
 }
 
 // captures returns the first group of each match.

@@ -10,6 +10,8 @@ import (
 )
 
 // This example tests a service against an in-process cluster.
+//
+// kfake differs from Kafka in a few cases. For example, if you move the leader of a quiet partition, this consumer and kgo repeat records.
 func Example_kfake() {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
