@@ -58,8 +58,11 @@ func TestSetOffsetsOfTheUnderlyingClientRepeatsNoRecord(t *testing.T) {
 func TestUnderlyingClientForgetsThePauseOfATopicThatIsGone(t *testing.T) {
 	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 		env.Produce(rctest.Topic, 0, "a")
-		c := env.Consumer(rctest.InGroup()...)
+		link := env.NewLink()
+		link.Disconnect() // so that the pause precedes the assignment
+		c := env.Consumer(rctest.InGroup(link.Option())...)
 		c.Kgo().PauseFetchTopics("an earlier topic")
+		link.Restore()
 		require.Equal(t, []string{"a"}, rctest.Drain(c))
 		require.Equal(t, []string{rctest.Topic}, c.Kgo().PauseFetchTopics())
 	})

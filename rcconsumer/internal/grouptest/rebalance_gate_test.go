@@ -28,6 +28,8 @@ func TestCallbacksWaitForAllowRebalance(t *testing.T) {
 		var log rctest.CallbackLog
 		env.Produce(rctest.Topic, 0, "a")
 		c := env.Consumer(blockRebalanceOpts(&log, opts...)...)
+		// As in kgo, the start of a poll can briefly block the first callback too.
+		rctest.Eventually(t, "the assignment", func() bool { return len(log.Kinds()) > 0 })
 		require.Len(t, c.PollFetches(t.Context()).Records(), 1)
 		require.Equal(t, []string{"assigned"}, log.Kinds())
 		other := env.Join(nil, opts...)
