@@ -48,6 +48,7 @@ var abortedTxnScenarios = []string{"A-01", "A-02", "A-03", "A-04", "A-05", "A-06
 // Scenarios must check abortedTransactions even if fetches with a short MaxWait
 // return no records.
 func TestAbortedTxnFaultsDetectedWithSlowStorage(t *testing.T) {
+	kafkatest.Slow(t)
 	t.Parallel()
 	for _, test := range []struct {
 		name   string
@@ -85,6 +86,7 @@ func TestOnlyEmptyResponsesIsInconclusive(t *testing.T) {
 // A marker that contradicts the acknowledged EndTxn is a failure, not an unmet
 // precondition.
 func TestInvertedTxnOutcomeFails(t *testing.T) {
+	kafkatest.Slow(t)
 	t.Parallel()
 	for _, id := range []string{"A-01", "A-03", "A-04", "A-10", "A-02"} {
 		t.Run(id, func(t *testing.T) {

@@ -39,6 +39,7 @@ func requireReplays(t *testing.T, report *Report) {
 }
 
 func TestOmittedOffsetsAreOneWarningAndNoWait(t *testing.T) {
+	kafkatest.Slow(t)
 	t.Parallel()
 	ids := []string{"P-05", "L-04", "F-04", "T-01", "T-05", "S-07"}
 	control := runBehind(t, nil, mutant.Fault{}, ids...)
@@ -155,6 +156,7 @@ func TestHabitDoesNotHideASkip(t *testing.T) {
 }
 
 func TestFindingsHaveTheirOwnHarm(t *testing.T) {
+	kafkatest.Slow(t)
 	t.Parallel()
 	ignoresIsolation := mutant.Fault{Keys: []kmsg.Key{kmsg.ListOffsets}, Request: func(c *mutant.Call) {
 		c.Request.(*kmsg.ListOffsetsRequest).IsolationLevel = 0

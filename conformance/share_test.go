@@ -30,6 +30,7 @@ func TestShareScenariosHaveTheirOwnProfile(t *testing.T) {
 }
 
 func TestShareProfilePassesOnKfake(t *testing.T) {
+	kafkatest.Slow(t)
 	t.Parallel()
 	cleaner := kfake.BrokerConfigs(map[string]string{"log.cleaner.backoff.ms": "200"})
 	kafkatest.Virtual(t, kafkatest.Config{Nodes: 3, Fake: []kfake.Opt{cleaner}}, func(t *testing.T, c *kafkatest.Cluster) {

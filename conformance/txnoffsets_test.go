@@ -12,6 +12,7 @@ import (
 	"example.com/readcommitted/conformance/internal/harness/harnesstest"
 	"example.com/readcommitted/conformance/internal/mutant"
 	"example.com/readcommitted/conformance/internal/wire"
+	"example.com/readcommitted/internal/testkit/kafkatest"
 )
 
 // firstOffset is the first offset that O-09 commits for each group.
@@ -19,6 +20,7 @@ const firstOffset int64 = 7
 
 // Only kfake's known deviations from Kafka may cause warnings.
 func TestTxnOffsetScenariosOnFakeCluster(t *testing.T) {
+	kafkatest.Slow(t)
 	t.Parallel()
 	for _, r := range runProxied(t, mutant.Fault{}, "O").Results {
 		want := Pass
@@ -100,6 +102,7 @@ func oldOffsetFetch() mutant.Fault {
 }
 
 func TestLegalOffsetCommitVariationsPass(t *testing.T) {
+	kafkatest.Slow(t)
 	t.Parallel()
 	for _, c := range []struct {
 		name      string

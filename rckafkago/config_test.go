@@ -63,6 +63,7 @@ func TestABatchAboveTheReadersLimitsArrives(t *testing.T) {
 }
 
 func TestAQuietTopicDoesNotWaitForABacklog(t *testing.T) {
+	kafkatest.Slow(t)
 	for name, test := range map[string]struct{ batchBytes, maxBytes int }{
 		"small batches":    {20e3, 0},
 		"large batches":    {1e6, 0},

@@ -79,6 +79,7 @@ func readCrowded(f *fixture, c *kafkatest.Cluster, group string, maxConns int, l
 
 // The test is not parallel, because readers share the memory for read-ahead.
 func TestRefusedOptionalConnectionsAreNoFailure(t *testing.T) {
+	kafkatest.Slow(t)
 	for _, group := range []string{"", "g"} {
 		kafkatest.Virtual(t, kafkatest.Config{}, func(t *testing.T, c *kafkatest.Cluster) {
 			var log logLines
@@ -92,6 +93,7 @@ func TestRefusedOptionalConnectionsAreNoFailure(t *testing.T) {
 
 // The optional connections could be why an ordinary one is refused.
 func TestBriefRefusalBesideOptionalConnectionsIsNoFailure(t *testing.T) {
+	kafkatest.Slow(t)
 	kafkatest.Virtual(t, kafkatest.Config{}, func(t *testing.T, c *kafkatest.Cluster) {
 		r, network := readCrowded(newFixture(t, c), c, "", 0, new(logLines))
 		network.fail(diffRefusing, c.Addrs())

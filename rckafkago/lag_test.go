@@ -114,6 +114,7 @@ func TestLagLoopEndsIfTheQueueHoldsTheBacklog(t *testing.T) {
 
 // kafka-go reads a backlog below MaxBytes in one response, whose end offset ends each of these loops.
 func TestLoopsEndIfMaxBytesHoldsTheBacklog(t *testing.T) {
+	kafkatest.Slow(t)
 	for name, ended := range map[string]func(*rckafkago.Reader, kafka.Message) bool{
 		"Lag":           func(r *rckafkago.Reader, _ kafka.Message) bool { return r.Lag() == 0 },
 		"HighWaterMark": func(_ *rckafkago.Reader, m kafka.Message) bool { return m.Offset+1 == m.HighWaterMark },

@@ -67,6 +67,7 @@ func (f *fixture) requireStatsLoops(config kafka.ReaderConfig) {
 }
 
 func TestLoopsEndBeforeATail(t *testing.T) {
+	kafkatest.Slow(t)
 	t.Parallel()
 	for name, test := range map[string]struct {
 		abortedBatches int

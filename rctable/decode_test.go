@@ -178,6 +178,7 @@ func TestFetchHookMayKeepItsRecords(t *testing.T) {
 }
 
 func TestKeysHealBesideManyThatNeverDo(t *testing.T) {
+	kafkatest.Slow(t)
 	withTopic(t, func(t *testing.T, c *kafkatest.Cluster, topic string) {
 		for i := range 300 {
 			c.Produce(t, topic, 0, set(strconv.Itoa(i), []byte(strconv.FormatBool(i%6 == 0))))

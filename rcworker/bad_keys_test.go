@@ -194,6 +194,7 @@ func (s *tenants) finish() {
 }
 
 func TestOtherKeysPassOneThatFails(t *testing.T) {
+	kafkatest.Slow(t)
 	const afterDeploy = 15 * time.Second
 	for name, test := range map[string]struct {
 		outage time.Duration
@@ -235,6 +236,7 @@ func TestOtherKeysPassOneThatFails(t *testing.T) {
 }
 
 func TestOtherKeysPassABurst(t *testing.T) {
+	kafkatest.Slow(t)
 	withFixture(t, tenantPartitions, func(t *testing.T, f *fixture) {
 		s := newTenants(f)
 		s.mended = true
@@ -268,6 +270,7 @@ func (s *tenants) passKeysInARow(keys int, watch time.Duration) time.Duration {
 }
 
 func TestKeysInARowAreNoOutageIfTheHandlerSaysSo(t *testing.T) {
+	kafkatest.Slow(t)
 	for name, test := range map[string]struct {
 		keys            int
 		failAfter, wait time.Duration
@@ -346,6 +349,7 @@ func (s *tenants) handOverScatteredKeys(keys int, handOver func(*tenants, *membe
 }
 
 func TestInheritedKeysAreNoOutage(t *testing.T) {
+	kafkatest.Slow(t)
 	for name, handOver := range handovers {
 		t.Run(name, func(t *testing.T) {
 			withFixture(t, tenantPartitions, func(t *testing.T, f *fixture) {
@@ -371,6 +375,7 @@ func TestRealInheritedKeysAreNoOutage(t *testing.T) {
 }
 
 func TestHandoverDoesNotWaitForKeysThatDoNotFit(t *testing.T) {
+	kafkatest.Slow(t)
 	const cause = "do not fit the metadata"
 	for name, failAfter := range map[string]time.Duration{"that fail": 10 * time.Millisecond, "that time out": hangTime} {
 		for _, event := range []string{"a stop", "a scale-out"} {
@@ -447,6 +452,7 @@ func flowBeside(f *fixture, cfg rcworker.Config, fail func(context.Context) erro
 }
 
 func TestKeyFailuresStarveNoOtherPartition(t *testing.T) {
+	kafkatest.Slow(t)
 	for name, test := range map[string]struct {
 		concurrency, keys, newKeys int
 		failAfter, wait            time.Duration

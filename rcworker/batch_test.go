@@ -14,6 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"example.com/readcommitted/internal/testkit/kafkatest"
 	"example.com/readcommitted/rcconsumer"
 	"example.com/readcommitted/rcworker"
 )
@@ -39,6 +40,7 @@ func (l *batchLog) batchSizes() []int {
 }
 
 func TestBatchesOfABacklogAreFull(t *testing.T) {
+	kafkatest.Slow(t)
 	for name, cfg := range map[string]rcworker.Config{
 		"mixed":     {MixPartitions: true, BatchWait: time.Second},
 		"unordered": {MixPartitions: true, BatchWait: time.Second, Concurrency: 4, Order: rcworker.Unordered},
@@ -66,6 +68,7 @@ func TestBatchesOfABacklogAreFull(t *testing.T) {
 
 // The next poll reads another partition, so the end of a poll must not split a batch.
 func TestBacklogFillsBatchesWithoutBatchWait(t *testing.T) {
+	kafkatest.Slow(t)
 	const partitions, batches = 12, 20
 	for _, order := range []rcworker.Order{rcworker.ByKey, rcworker.Unordered} {
 		for _, handlers := range []int{1, 4, 64} {
@@ -235,6 +238,7 @@ func TestMixedBatchesStayCalmInAnOutage(t *testing.T) {
 }
 
 func TestDefaultBatchesKeepUpWithASkewedTopic(t *testing.T) {
+	kafkatest.Slow(t)
 	withFixture(t, 12, func(t *testing.T, f *fixture) {
 		m := f.start(rcworker.Config{HandleBatch: func(ctx context.Context, _ []*kgo.Record) error { return work(ctx, 20*time.Millisecond) }})
 		producer := f.Client(t, kgo.DefaultProduceTopic(topic), kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.ProducerLinger(0))

@@ -117,6 +117,7 @@ func TestRunOutlastsABrokerBehindAClosingProxy(t *testing.T) {
 
 // The first record that needs the producer fails during the outage.
 func TestRunOutlastsALongOutageBehindAProxy(t *testing.T) {
+	kafkatest.Slow(t)
 	slowFailure := func(ctx context.Context, r *kgo.Record) error {
 		return errors.Join(work(ctx, time.Second), failAt("x")(ctx, r))
 	}

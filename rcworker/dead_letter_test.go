@@ -321,6 +321,7 @@ func (w *failedWrites) OnProduceRecordUnbuffered(_ *kgo.Record, err error) {
 }
 
 func TestManyDeadLettersFormNoOversizedBatch(t *testing.T) {
+	kafkatest.Slow(t)
 	reject := func(ctx context.Context, _ *kgo.Record) error {
 		return rcworker.Permanent(errors.Join(work(ctx, time.Millisecond), errHandler))
 	}

@@ -13,6 +13,8 @@ import (
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kfake"
 	"github.com/twmb/franz-go/pkg/kgo"
+
+	"example.com/readcommitted/internal/testkit/kafkatest"
 )
 
 func TestReadmeShowsTheExample(t *testing.T) {
@@ -55,6 +57,7 @@ func TestServiceCommitsWhatItPrintsAndStopsAtASignal(t *testing.T) {
 }
 
 func TestReplayExampleCommitsItsLetter(t *testing.T) {
+	kafkatest.Slow(t)
 	cluster := kfake.MustCluster(kfake.NumBrokers(1), kfake.SeedTopics(1, deadTopic))
 	defer cluster.Close()
 	t.Setenv("BROKER", cluster.ListenAddrs()[0])

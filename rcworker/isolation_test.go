@@ -181,6 +181,7 @@ func (f *fixture) limitMetadata(bytes int) {
 }
 
 func TestKeysThatDoNotFitACommitAreReported(t *testing.T) {
+	kafkatest.Slow(t)
 	for name, test := range map[string]struct{ keys, brokerLimit int }{"too many keys": {2000, 4096}, "a low limit": {100, 200}, "no metadata": {1, 45}} {
 		t.Run(name, func(t *testing.T) {
 			withFixture(t, 1, func(t *testing.T, f *fixture) {

@@ -20,6 +20,7 @@ import (
 )
 
 func TestHotKeyDoesNotOutlastTheDrain(t *testing.T) {
+	kafkatest.Slow(t)
 	for _, handlerTime := range []time.Duration{100 * time.Millisecond, time.Second} {
 		for _, nth := range []int{2, 20} {
 			for _, runTime := range []time.Duration{2 * time.Second, 30 * time.Second} {

@@ -95,6 +95,7 @@ var copyingServices = map[string]func(*loginFixture) *member{
 }
 
 func TestRunOutlastsRejectedLogins(t *testing.T) {
+	kafkatest.Slow(t)
 	events := map[string]func(*loginFixture) (end func()){
 		"one login":  func(f *loginFixture) func() { return f.reject(1, 0, 1) },
 		"all logins": func(f *loginFixture) func() { return f.reject(always, 0, 1) },
@@ -184,6 +185,7 @@ func TestRejectedLoginsThatLastStopRun(t *testing.T) {
 
 // A broker that restarts may reject logins until it has loaded the credentials.
 func TestOutageDoesNotUseUpTheGraceOfRejectedLogins(t *testing.T) {
+	kafkatest.Slow(t)
 	for _, away := range []time.Duration{50 * time.Second, 80 * time.Second, 5 * time.Minute} {
 		for _, rejects := range []time.Duration{6 * time.Second, 40 * time.Second, time.Hour} {
 			t.Run(fmt.Sprint("away for ", away, ", rejects for ", rejects), func(t *testing.T) {

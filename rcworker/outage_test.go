@@ -83,6 +83,7 @@ func testOutageOnABacklog(t *testing.T, f *fixture, topic string, partitions int
 }
 
 func TestOutageOnABacklog(t *testing.T) {
+	kafkatest.Slow(t)
 	for _, partitions := range kafkatest.ByTier([]int32{6}, []int32{1, 6, 96}, []int32{1, 6, 24, 96}) {
 		t.Run(fmt.Sprint(partitions, " partitions"), func(t *testing.T) {
 			withFixture(t, partitions, func(t *testing.T, f *fixture) { testOutageOnABacklog(t, f, topic, partitions, 600) })
@@ -195,6 +196,7 @@ func timeOut(ctx context.Context, r *kgo.Record) error {
 }
 
 func TestStopWhileCallsTimeOutTakesOneTimeout(t *testing.T) {
+	kafkatest.Slow(t)
 	for _, after := range []time.Duration{3, 7, 9, 11, 12, 31, 64, 304} {
 		t.Run((after * time.Second).String(), func(t *testing.T) {
 			withFixture(t, 6, func(t *testing.T, f *fixture) {
@@ -212,6 +214,7 @@ func TestStopWhileCallsTimeOutTakesOneTimeout(t *testing.T) {
 }
 
 func TestTopicThatTimesOutDoesNotDelayAnother(t *testing.T) {
+	kafkatest.Slow(t)
 	for _, partitions := range kafkatest.ByTier([]int32{12}, []int32{12, 100}, []int32{12, 96, 100}) {
 		t.Run(fmt.Sprint(partitions, " partitions"), func(t *testing.T) {
 			withFixture(t, partitions, func(t *testing.T, f *fixture) {
@@ -238,6 +241,7 @@ func TestTopicThatTimesOutDoesNotDelayAnother(t *testing.T) {
 }
 
 func TestStartWhileATopicTimesOutDoesNotStarveAnother(t *testing.T) {
+	kafkatest.Slow(t)
 	withFixture(t, 60, func(t *testing.T, f *fixture) {
 		f.createTopic(otherTopic, 1)
 		for p := range int32(60) {

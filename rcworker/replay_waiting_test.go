@@ -105,6 +105,7 @@ func TestRewindCommandQuotesTheGroup(t *testing.T) {
 }
 
 func TestReplayReportsPassedAndExpiredOffsets(t *testing.T) {
+	kafkatest.Slow(t)
 	const noCommit = -1
 	// Offsets 0 to 2 are three days old, and 3 to 5 an hour.
 	for name, test := range map[string]struct {

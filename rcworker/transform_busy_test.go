@@ -193,6 +193,7 @@ func TestRealProduceQuotaAllowsACleanStop(t *testing.T) {
 
 // A broker shows its quota only after a burst of 10 s. A stop has 22 s for the outputs that are finished by then.
 func TestOutputsBeforeTheFirstThrottleFitAStop(t *testing.T) {
+	kafkatest.Slow(t)
 	t.Parallel()
 	for _, latency := range []time.Duration{20 * time.Millisecond, 60 * time.Millisecond} {
 		t.Run(latency.String(), func(t *testing.T) {
@@ -229,6 +230,7 @@ func TestCommitsMakeRoomBehindASlowRecord(t *testing.T) {
 
 // A stop must write the outputs that wait behind a slow record.
 func TestFewOutputsWaitBehindASlowRecordUnderAQuota(t *testing.T) {
+	kafkatest.Slow(t)
 	withFixture(t, 1, func(t *testing.T, f *fixture) {
 		p := newBacklogPipeline(t, f.Cluster, 20_000)
 		p.outputBytes = 2000
@@ -279,6 +281,7 @@ func TestBurstAfterAQuietTimeNeedsFewTransactions(t *testing.T) {
 }
 
 func TestOutageOfTheOutputDoesNotStopThePolls(t *testing.T) {
+	kafkatest.Slow(t)
 	withFixture(t, 1, func(t *testing.T, f *fixture) {
 		p := newBacklogPipeline(t, f.Cluster, 3000)
 		p.outputBytes = 1000

@@ -365,6 +365,7 @@ func TestTransformWaitsForTheClusterAtTheStart(t *testing.T) {
 }
 
 func TestTransformOutlastsAnOutageAtEachRequest(t *testing.T) {
+	kafkatest.Slow(t)
 	for _, key := range []kmsg.Key{kmsg.InitProducerID, kmsg.Produce, kmsg.TxnOffsetCommit, kmsg.EndTxn} {
 		for name, outage := range map[string]kafkatest.Outage{"refused": {Dial: &net.OpError{Op: "dial", Err: net.ErrClosed}}, "proxy": {}} {
 			t.Run(key.Name()+" "+name, func(t *testing.T) {

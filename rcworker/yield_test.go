@@ -17,6 +17,7 @@ import (
 
 // It needs the real clock, which passes while a handler computes. A slow machine only adds turns.
 func TestHandlerThatComputesLetsOtherGoroutinesRun(t *testing.T) {
+	kafkatest.Slow(t)
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
 	const records, handlers = 1000, 64
 	f := &fixture{kafkatest.Fake(t, kafkatest.Config{Fake: []kfake.Opt{kfake.SeedTopics(1, topic)}}), t}

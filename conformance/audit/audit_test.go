@@ -243,6 +243,7 @@ func unmarked(policy string, rest ...batchtest.Entry) func(*broker) {
 func duplicateList(p *partition) { p.AbortedTransactions = slices.Repeat(p.AbortedTransactions, 2) }
 
 func TestVerdicts(t *testing.T) {
+	kafkatest.Slow(t)
 	const always = math.MaxInt
 	for _, tt := range []struct {
 		name        string

@@ -107,6 +107,7 @@ func TestReadAheadSavesRoundTripsAndChecksTheSame(t *testing.T) {
 }
 
 func TestReadAheadKeepsToLimits(t *testing.T) {
+	kafkatest.Slow(t)
 	slowRate := audit.Options{OnResponse: func(_ context.Context, bytes int) { time.Sleep(time.Duration(bytes) * time.Microsecond) }}
 	for name, tt := range map[string]struct {
 		audit longAudit

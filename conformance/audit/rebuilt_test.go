@@ -9,6 +9,7 @@ import (
 
 	"example.com/readcommitted/conformance/audit"
 	"example.com/readcommitted/conformance/internal/model"
+	"example.com/readcommitted/internal/testkit/kafkatest"
 )
 
 // behindProxy serves 36 records, and rebuilds each response as one batch. At read_committed, it loses one offset.
@@ -41,6 +42,7 @@ func behindProxy(batchesPerSegment int, baseZero bool, lost int64) *replicated {
 }
 
 func TestRebuiltBatchesAreCheckedByRecord(t *testing.T) {
+	kafkatest.Slow(t)
 	for _, batchesPerSegment := range []int{1, 5, 12} {
 		for _, baseZero := range []bool{true, false} {
 			for _, from := range []int64{0, 9} {

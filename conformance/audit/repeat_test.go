@@ -9,6 +9,7 @@ import (
 
 	"example.com/readcommitted/conformance/audit"
 	"example.com/readcommitted/conformance/internal/model"
+	"example.com/readcommitted/internal/testkit/kafkatest"
 )
 
 // cleaned has gaps between its segments, and markers that a jump over a segment would hide.
@@ -38,6 +39,7 @@ func jump(p *partition) {
 
 // Each response of an audit is the wrong one in turn.
 func TestOneWrongResponseMakesNoReplicaFaulty(t *testing.T) {
+	kafkatest.Slow(t)
 	for name, spoil := range map[string]func(*partition){
 		"jump": jump, "duplicate": duplicateList, "omitted": func(p *partition) { p.AbortedTransactions = nil },
 	} {

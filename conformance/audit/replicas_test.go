@@ -159,6 +159,7 @@ func TestOnlyHealthyReplicasHavePassed(t *testing.T) {
 }
 
 func TestReplicaVerdicts(t *testing.T) {
+	kafkatest.Slow(t)
 	k, lost := put(1, "k"), put(1, "k").Txn(7).Epoch(0)
 	next := log{put(5, "n").Txn(7).Epoch(1), commit(6, 7).Epoch(2)}
 	sameEpoch := log{put(5, "n").Txn(7).Epoch(0), commit(6, 7).Epoch(0)}

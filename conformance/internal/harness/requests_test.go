@@ -181,6 +181,7 @@ func commitAndCheckLSO(t *harness.T) {
 }
 
 func TestLaggingLSOIsALivenessFailure(t *testing.T) {
+	kafkatest.Slow(t)
 	t.Parallel()
 	t.Run("in time", func(t *testing.T) {
 		r, _ := harnesstest.RunWithFault(t, laggingLSO(4*time.Second), nil, harnesstest.NewCase(commitAndCheckLSO))

@@ -261,3 +261,41 @@ func TestSkipReasonIgnoresLaterOutput(t *testing.T) {
 	require.Len(t, results, 1)
 	require.Equal(t, "a_test.go:1: too slow", results[0].Reason)
 }
+
+func TestRemainingOmitsOnlyTestsThatTheShortTierHasRunInFull(t *testing.T) {
+	kafkatest.SkipIfShort(t, "runs the go command")
+	enterModule(t, map[string]string{
+		"a/a_test.go": `package a
+import "testing"
+func cases() int { if testing.Short() { return 1 }; return 9 }
+func TestSame(t *testing.T) { t.Run("x", func(*testing.T) {}) }
+func TestMoreCases(t *testing.T) { cases() }
+func TestSkipsAPart(t *testing.T) { t.Run("real", func(t *testing.T) { t.Skip() }); t.Run("fake", func(*testing.T) {}) }`,
+		"a/tagged_test.go": "//go:build other\npackage a\nimport \"testing\"\nfunc TestTagged(*testing.T) {}",
+		"b/b_test.go":      "package b\nimport \"testing\"\nfunc TestUnseen(*testing.T) {}",
+	})
+	git(t, "init")
+	_, err := citest("run", "-results", "short", "go", "test", "-short", "./a")
+	require.NoError(t, err)
+
+	_, err = citest("remaining", "", "all", "short")
+	require.NoError(t, err)
+	remaining, err := readSelection("all")
+	require.NoError(t, err)
+	require.Equal(t, selection{"m/a": {Names: []string{"TestMoreCases", "TestSkipsAPart", "TestTagged"}}, "m/b": {All: true}}, remaining)
+
+	require.NoError(t, selection{"m/a": {Names: []string{"TestMoreCases", "TestSame"}}}.write("since"))
+	_, err = citest("remaining", "since", "some", "short")
+	require.NoError(t, err)
+	remaining, err = readSelection("some")
+	require.NoError(t, err)
+	require.Equal(t, selection{"m/a": {Names: []string{"TestMoreCases"}}}, remaining)
+}
+
+func TestSlowTestsAreListedOnce(t *testing.T) {
+	var out strings.Builder
+	printSlow([]result{
+		{testID: testID{"m/a", "TestQuick"}, Seconds: 0.9}, {testID: testID{"m/a", "TestSlow/x"}, Seconds: 3}, {testID: testID{"m/a", "TestSlow"}, Seconds: 2},
+	}, &out)
+	require.Equal(t, "slow:  3.0 s a TestSlow\n", out.String())
+}

@@ -2,9 +2,11 @@ package main
 
 import (
 	"bufio"
+	"cmp"
 	"encoding/json"
 	"errors"
 	"io"
+	"path"
 	"slices"
 	"strings"
 )
@@ -113,5 +115,17 @@ func (r *report) endPackage(e event) {
 	case passed:
 		printf(r.out, "ok  %s %.1f s\n", e.Package, e.Elapsed)
 	case skipped: // no test files
+	}
+}
+
+// printSlow lists the tests above a second, with the longest time of the test or a subtest.
+func printSlow(results []result, out io.Writer) {
+	listed := map[testID]bool{}
+	for _, r := range slices.SortedStableFunc(slices.Values(results), func(a, b result) int { return cmp.Compare(b.Seconds, a.Seconds) }) {
+		test, _, _ := strings.Cut(r.Test, "/")
+		if id := (testID{r.Package, test}); r.Seconds > 1 && !listed[id] {
+			listed[id] = true
+			printf(out, "slow: %4.1f s %s %s\n", r.Seconds, path.Base(r.Package), test)
+		}
 	}
 }

@@ -61,6 +61,9 @@ func runCommand(args []string, out io.Writer) error {
 		all = append(all, results...)
 		errs = append(errs, err)
 	}
+	if slices.Contains(command.flags, "-short") && !slices.Contains(command.flags, "-race") {
+		printSlow(all, out)
+	}
 	return errors.Join(append(errs, appendResults(*resultsFile, all))...)
 }
 

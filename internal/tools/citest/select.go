@@ -45,13 +45,23 @@ func selectCommand(revision, file string, out io.Writer) error {
 	for _, name := range changed {
 		if !repo.selectAffected(name, selected) {
 			printf(out, "%q can affect any test\n", name)
-			for importPath := range repo {
-				selected.add(importPath, testSet{All: true})
-			}
+			selected = repo.everything()
 		}
 	}
 	repo.printSelection(selected, out)
-	text, err := json.Marshal(selected)
+	return selected.write(file)
+}
+
+func (r repository) everything() selection {
+	all := selection{}
+	for importPath := range r {
+		all.add(importPath, testSet{All: true})
+	}
+	return all
+}
+
+func (s selection) write(file string) error {
+	text, err := json.Marshal(s)
 	if err != nil {
 		return err
 	}

@@ -18,6 +18,7 @@ import (
 type source struct {
 	literals []string // all string literals
 	reads    []read
+	tests    []string            // the names of all test functions
 	users    map[string][]string // by identifier, the declarations in test files that contain it
 }
 
@@ -58,6 +59,9 @@ func (s *source) addTestFile(dir string, file *ast.File) {
 		switch d := declaration.(type) {
 		case *ast.FuncDecl:
 			s.addDeclaration(dir, d.Name.Name, d)
+			if name := d.Name.Name; d.Recv == nil && testFunction.MatchString(name) && name != "TestMain" {
+				s.tests = append(s.tests, name)
+			}
 		case *ast.GenDecl:
 			for _, spec := range d.Specs {
 				if value, ok := spec.(*ast.ValueSpec); ok {

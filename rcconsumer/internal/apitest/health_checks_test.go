@@ -146,6 +146,7 @@ var fetchFaults = []healthFault{
 // Health reports each failure that the consumer retries in the background. Its
 // age grows until the first success, and restarts if the failure recurs.
 func TestHealthReportsFaultsWithAge(t *testing.T) {
+	kafkatest.Slow(t)
 	t.Parallel()
 	for _, fault := range fetchFaults {
 		t.Run(fault.name, func(t *testing.T) {
@@ -401,6 +402,7 @@ func TestSlowRecordsLoopIsHealthy(t *testing.T) {
 
 // If records arrive after the last poll, the age is measured from their arrival.
 func TestNotPolledAgeStartsWhenRecordsArrive(t *testing.T) {
+	kafkatest.Slow(t)
 	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 		stub := env.Stub(0)
 		c := env.Consumer(rctest.StartAt(0))
@@ -424,6 +426,7 @@ func TestNotPolledAgeStartsWhenRecordsArrive(t *testing.T) {
 // Overlapping transactions keep the LSO below the high watermark, but no record
 // waits long.
 func TestAdvancingLSOIsNotBlocked(t *testing.T) {
+	kafkatest.Slow(t)
 	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 		stub := env.Stub(0, batchtest.Data(0, 4))
 		hc := env.NewHealthConsumer(kgo.ConsumeTopics(rctest.Topic))
@@ -448,6 +451,7 @@ func commitNow(hc *rctest.HealthConsumer) { _ = hc.CommitUncommittedOffsets(cont
 
 // Any successful commit, manual or automatic, clears the failure.
 func TestSuccessfulCommitClearsCommitFailure(t *testing.T) {
+	kafkatest.Slow(t)
 	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 		hc := manualCommitConsumer(env)
 		env.Produce(rctest.Topic, 0, "x")

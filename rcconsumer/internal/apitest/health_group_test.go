@@ -13,6 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"example.com/readcommitted/internal/testkit/kafkatest"
 	"example.com/readcommitted/rcconsumer"
 	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
@@ -116,6 +117,7 @@ func heartbeatKey(opts []kgo.Opt) kmsg.Key {
 }
 
 func TestMemberWithEmptyAssignmentIsHealthy(t *testing.T) {
+	kafkatest.Slow(t)
 	rctest.ForEachBalancer(t, 1, func(t *testing.T, env *rctest.Env, opts []kgo.Opt) {
 		first, second := env.NewHealthConsumer(rctest.InGroup(opts...)...), env.NewHealthConsumer(rctest.InGroup(opts...)...)
 		first.WaitHealthy(t)
@@ -359,6 +361,7 @@ func TestUnreachableCoordinatorIsNotClusterOutage(t *testing.T) {
 
 // Even a short successful session clears earlier group failures.
 func TestGroupRecoveryResetsFailureAge(t *testing.T) {
+	kafkatest.Slow(t)
 	rctest.ForEachBalancer(t, 1, func(t *testing.T, env *rctest.Env, opts []kgo.Opt) {
 		hc := env.NewHealthConsumer(rctest.InGroup(opts...)...)
 		rctest.Eventually(t, "a partition", func() bool { return len(rctest.Assignment(hc.Consumer)) == 1 })

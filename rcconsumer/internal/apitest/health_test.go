@@ -17,6 +17,7 @@ import (
 	saslplain "github.com/twmb/franz-go/pkg/sasl/plain"
 
 	"example.com/readcommitted/internal/testkit/batchtest"
+	"example.com/readcommitted/internal/testkit/kafkatest"
 	"example.com/readcommitted/rcconsumer"
 	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
@@ -133,6 +134,7 @@ func TestHealthReportsLateResponse(t *testing.T) {
 
 // The LSO may have been constant long before the transaction began.
 func TestBlockedAgeStartsWithTransaction(t *testing.T) {
+	kafkatest.Slow(t)
 	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 		stub := env.Stub(0, batchtest.Data(0, 4))
 		hc := env.NewHealthConsumer(kgo.ConsumeTopics(rctest.Topic))
@@ -191,6 +193,7 @@ func TestHealthReportsAuthenticationFailure(t *testing.T) {
 
 // A broker failure clears once its partitions have moved to healthy brokers.
 func TestHealthIgnoresUnusedBroker(t *testing.T) {
+	kafkatest.Slow(t)
 	rctest.WithEnv(t, 2, 2, func(t *testing.T, env *rctest.Env) {
 		env.Stub(0)
 		env.Stub(1)

@@ -12,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"example.com/readcommitted/internal/testkit/batchtest"
+	"example.com/readcommitted/internal/testkit/kafkatest"
 	"example.com/readcommitted/rcconsumer"
 	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
@@ -39,6 +40,7 @@ func TestPollWithinABatchAllocatesAtMostItsResult(t *testing.T) {
 }
 
 func TestPollWithinABatchMissesNoEvent(t *testing.T) {
+	kafkatest.Slow(t)
 	for name, test := range map[string]func(*testing.T, *rctest.Env, *rcconsumer.Consumer){
 		"an auto-commit": func(t *testing.T, env *rctest.Env, _ *rcconsumer.Consumer) {
 			env.Sleep(2 * rctest.CommitInterval)

@@ -11,6 +11,7 @@ import (
 
 	"example.com/readcommitted/internal/testkit/batchtest"
 	"example.com/readcommitted/internal/testkit/bubble"
+	"example.com/readcommitted/internal/testkit/kafkatest"
 	"example.com/readcommitted/internal/testkit/kgotest"
 	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
@@ -43,6 +44,7 @@ func allocationsPerFetch(t *testing.T, start func(*rctest.Env, ...kgo.Opt) rctes
 }
 
 func TestAllocationsPerFetch(t *testing.T) {
+	kafkatest.Slow(t)
 	kgotest.SkipUnlessTested(t)
 	if bubble.RaceDetector {
 		t.Skip("the race detector empties pools at random")

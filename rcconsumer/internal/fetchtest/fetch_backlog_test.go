@@ -8,6 +8,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"example.com/readcommitted/internal/testkit/batchtest"
+	"example.com/readcommitted/internal/testkit/kafkatest"
 	"example.com/readcommitted/internal/testkit/testnet"
 	"example.com/readcommitted/rcconsumer"
 	"example.com/readcommitted/rcconsumer/internal/rctest"
@@ -148,6 +149,7 @@ func testOvertakesFastHandler(t *testing.T, log batchtest.Log) {
 
 // A response has only one such batch, so most partitions wait long enough to need a probe.
 func TestLivePartitionBesideBatchesAboveThePartitionLimit(t *testing.T) {
+	kafkatest.Slow(t)
 	const partitions, batches = 150, 3
 	t.Parallel()
 	for name, test := range map[string]struct {

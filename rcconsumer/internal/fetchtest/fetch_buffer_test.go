@@ -12,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"example.com/readcommitted/internal/testkit/batchtest"
+	"example.com/readcommitted/internal/testkit/kafkatest"
 	"example.com/readcommitted/rcconsumer"
 	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
@@ -33,6 +34,7 @@ func TestTinyBufferReadsEverything(t *testing.T) {
 }
 
 func TestBufferIsBoundedBetweenPolls(t *testing.T) {
+	kafkatest.Slow(t)
 	const limit, perFetch = 100_000, 20_000
 	rctest.WithEnv(t, 2, 8, func(t *testing.T, env *rctest.Env) {
 		for p := range int32(8) {
@@ -90,6 +92,7 @@ func TestBufferedRecordsAreDownloadedOnce(t *testing.T) {
 }
 
 func TestPausedDataIsEvictedForOtherPartitions(t *testing.T) {
+	kafkatest.Slow(t)
 	for name, limit := range map[string]kgo.Opt{
 		"BufferBytes": rcconsumer.BufferBytes(1), "FetchMaxBytes": kgo.FetchMaxBytes(rctest.MiB),
 		"one fetch": kgo.MaxConcurrentFetches(1), "on demand": kgo.MaxConcurrentFetches(0),

@@ -17,6 +17,7 @@ import (
 	"example.com/readcommitted/internal/recycle"
 	"example.com/readcommitted/internal/testkit/batchtest"
 	"example.com/readcommitted/internal/testkit/bubble"
+	"example.com/readcommitted/internal/testkit/kafkatest"
 	"example.com/readcommitted/internal/testkit/testseed"
 	"example.com/readcommitted/rcconsumer"
 	"example.com/readcommitted/rcconsumer/internal/rctest"
@@ -175,6 +176,7 @@ func TestNextPollReleasesReusedRecords(t *testing.T) {
 
 // The count includes the allocations of kfake and of the requests.
 func TestAllocationsPerBatch(t *testing.T) {
+	kafkatest.Slow(t)
 	if bubble.RaceDetector {
 		t.Skip("the race detector empties pools at random")
 	}

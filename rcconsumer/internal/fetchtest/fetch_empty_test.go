@@ -12,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"example.com/readcommitted/internal/testkit/batchtest"
+	"example.com/readcommitted/internal/testkit/kafkatest"
 	"example.com/readcommitted/rcconsumer"
 	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
@@ -248,6 +249,7 @@ func TestCaughtUpWhenLastMarkerIsCompacted(t *testing.T) {
 // If the fetch offset is above the LSO, as after an unclean election, the broker
 // responds immediately. The retry delay must not grow with FetchMaxWait.
 func TestLongFetchMaxWaitDoesNotDelayRetryAboveLSO(t *testing.T) {
+	kafkatest.Slow(t)
 	for name, partitions := range map[string]int32{"alone": 1, "with an idle partition": 2} {
 		t.Run(name, func(t *testing.T) {
 			rctest.WithEnv(t, 1, partitions, func(t *testing.T, env *rctest.Env) {

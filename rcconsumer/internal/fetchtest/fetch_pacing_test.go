@@ -59,6 +59,7 @@ func TestFirstCaughtUpAfterABusyHandlerIsTrueOnlyAtTheEnd(t *testing.T) {
 }
 
 func TestCaughtUpAfterAFullBufferIsTrueOnlyAtTheEnd(t *testing.T) {
+	kafkatest.Slow(t)
 	t.Parallel()
 	for name, opt := range map[string]kgo.Opt{
 		"a large response": kgo.WithHooks(), "a full partition": kgo.FetchMaxPartitionBytes(100_000), "ReturnOnProgress": rcconsumer.ReturnOnProgress(),
@@ -98,6 +99,7 @@ func TestLoopOverRecordsEndsAtTheLastOneAfterABusyHandler(t *testing.T) {
 }
 
 func TestLoopUntilCaughtUpEndsBesideASteadyProducer(t *testing.T) {
+	kafkatest.Slow(t)
 	t.Parallel()
 	for name, test := range map[string]struct {
 		partition     int32
@@ -190,6 +192,7 @@ func withThreeLeaders(t *testing.T, test func(*testing.T, *rctest.Env, *liveStre
 }
 
 func TestLoopReadsAllThatAProducerWroteBeforeItStopped(t *testing.T) {
+	kafkatest.Slow(t)
 	t.Parallel()
 	for _, l := range loopsToTheEnd() {
 		t.Run(fmt.Sprintf("%+v", l), func(t *testing.T) {
@@ -209,6 +212,7 @@ func TestLoopReadsAllThatAProducerWroteBeforeItStopped(t *testing.T) {
 }
 
 func TestLoopOverAllBrokersEndsBesideASteadyProducer(t *testing.T) {
+	kafkatest.Slow(t)
 	t.Parallel()
 	for _, l := range []loopToTheEnd{{handler: 702 * time.Millisecond, pauses: true}, {takeTurns: true, roundTrip: 30 * time.Millisecond}} {
 		t.Run(fmt.Sprintf("%+v", l), func(t *testing.T) {

@@ -7,6 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"example.com/readcommitted/internal/testkit/kafkatest"
 	"example.com/readcommitted/rcconsumer"
 	"example.com/readcommitted/rcconsumer/internal/rctest"
 	"example.com/readcommitted/rcconsumer/internal/testhook"
@@ -64,6 +65,7 @@ func TestParkedPartitionAgesWhileItsBrokerIsSilent(t *testing.T) {
 }
 
 func TestParkedPartitionFollowsChanges(t *testing.T) {
+	kafkatest.Slow(t)
 	t.Parallel()
 	for name, test := range map[string]struct {
 		change func(*rctest.Env, *rcconsumer.Consumer)

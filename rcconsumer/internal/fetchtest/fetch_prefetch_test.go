@@ -9,6 +9,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"example.com/readcommitted/internal/testkit/batchtest"
+	"example.com/readcommitted/internal/testkit/kafkatest"
 	"example.com/readcommitted/internal/testkit/testnet"
 	"example.com/readcommitted/rcconsumer"
 	"example.com/readcommitted/rcconsumer/internal/rctest"
@@ -95,6 +96,7 @@ func TestPrefetchBytesKeepsReadAhead(t *testing.T) {
 }
 
 func TestPrefetchGrowsOnlyForAFastApplicationNearItsBroker(t *testing.T) {
+	kafkatest.Slow(t)
 	const least, most, records = 400_000, 1_600_000, 900
 	for name, test := range map[string]struct {
 		link           testnet.Shape

@@ -14,6 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"example.com/readcommitted/internal/testkit/batchtest"
+	"example.com/readcommitted/internal/testkit/kafkatest"
 	"example.com/readcommitted/internal/testkit/testnet"
 	"example.com/readcommitted/rcconsumer"
 	"example.com/readcommitted/rcconsumer/internal/rctest"
@@ -173,6 +174,7 @@ func TestLivePollsBecomeRareWhileTheBufferStaysFull(t *testing.T) {
 }
 
 func TestIdleLivePartitionDoesNotSlowABacklog(t *testing.T) {
+	kafkatest.Slow(t)
 	const responses = 12
 	for name, test := range map[string]struct {
 		fetch, handle time.Duration // for a response

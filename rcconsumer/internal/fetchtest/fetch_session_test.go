@@ -11,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"example.com/readcommitted/internal/testkit/batchtest"
+	"example.com/readcommitted/internal/testkit/kafkatest"
 	"example.com/readcommitted/rcconsumer"
 	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
@@ -223,6 +224,7 @@ func TestOmittedPartitionIsNotCaughtUpWithoutEvidence(t *testing.T) {
 
 // The broker does not repeat an end offset, even if a seek made its response stale.
 func TestOmittedPartitionKeepsTheOffsetsOfAStaleResponse(t *testing.T) {
+	kafkatest.Slow(t)
 	rctest.WithEnv(t, 1, rctest.SessionPartitions, func(t *testing.T, env *rctest.Env) {
 		c := env.Consumer(kgo.ConsumeTopics(rctest.Topic), kgo.FetchMaxWait(10*time.Millisecond)) // too short to be interrupted
 		rctest.RequireEmptyPoll(t, c, 2*time.Second)

@@ -11,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"example.com/readcommitted/internal/testkit/batchtest"
+	"example.com/readcommitted/internal/testkit/kafkatest"
 	"example.com/readcommitted/rcconsumer"
 	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
@@ -95,6 +96,7 @@ func TestFullPartitionBufferDoesNotBusyLoop(t *testing.T) {
 // A fetcher that leaves the budget's queue wakes the next. With one CPU, no chance in
 // the scheduling ends a cycle of such wakeups.
 func TestIdleFetchersDoNotWakeEachOther(t *testing.T) {
+	kafkatest.Slow(t)
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
 	for _, brokers := range []int{3, 4, 8} {
 		rctest.WithSerialEnv(t, brokers, int32(brokers), func(t *testing.T, env *rctest.Env) {
@@ -128,6 +130,7 @@ func TestFailingPartitionDoesNotSlowOthers(t *testing.T) {
 }
 
 func TestIdlePartitionDoesNotSlowOthers(t *testing.T) {
+	kafkatest.Slow(t)
 	for name, idle := range map[string]*kmsg.FetchResponseTopicPartition{
 		"idle": nil, "above the last stable offset": rctest.EmptyPartition(-1, 5), "at a compacted tail": rctest.EmptyPartition(10, 10),
 	} {
@@ -230,6 +233,7 @@ func TestSeekDoesNotWaitForALongPoll(t *testing.T) {
 
 // Durations are measured on the synctest clock.
 func TestChangesDoNotWaitForAnIdleLongPoll(t *testing.T) {
+	kafkatest.Slow(t)
 	first := map[string][]int32{rctest.Topic: {0}}
 	for name, change := range map[string]func(*rctest.Env, *rcconsumer.Consumer){
 		"seek": func(_ *rctest.Env, c *rcconsumer.Consumer) { rctest.Seek(c, 0) },

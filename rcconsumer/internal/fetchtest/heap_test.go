@@ -24,6 +24,7 @@ import (
 // parallel.
 
 func TestReturnedResponsesAreNotRetained(t *testing.T) {
+	kafkatest.Slow(t)
 	rctest.InBothModes(t, testResponsesAreNotRetained)
 }
 
@@ -44,6 +45,7 @@ func testResponsesAreNotRetained(t *testing.T, mode kgo.Opt) {
 // An outbox has one record in each batch. A record that shared an allocation with its neighbours would keep their
 // bytes alive, and so the whole response.
 func TestResponseOfAClonedRecordIsNotRetained(t *testing.T) {
+	kafkatest.Slow(t)
 	const records, every = 4000, 200
 	rctest.WithSerialEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 		meter := rctest.StubAll(env, 1, func(int32) (log batchtest.Log) {
@@ -146,6 +148,7 @@ func TestBufferBytesBoundsTheLiveHeapOfManyPartitions(t *testing.T) {
 }
 
 func TestFetchLimitsBoundTheLiveHeapAsInKgo(t *testing.T) {
+	kafkatest.Slow(t)
 	kgotest.SkipUnlessTested(t)
 	for name, concurrent := range map[string]int{"one fetch": 1, "unlimited": -1} {
 		t.Run(name, func(t *testing.T) {

@@ -12,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"example.com/readcommitted/internal/testkit/batchtest"
+	"example.com/readcommitted/internal/testkit/kafkatest"
 	"example.com/readcommitted/internal/testkit/kgotest"
 	"example.com/readcommitted/rcconsumer"
 	"example.com/readcommitted/rcconsumer/internal/rctest"
@@ -186,6 +187,7 @@ func TestPauseAroundEachHandlerCallCostsNoRequests(t *testing.T) {
 }
 
 func TestResumeIsFastAfterAPauseOfAnyLength(t *testing.T) {
+	kafkatest.Slow(t)
 	t.Parallel()
 	for _, pause := range []time.Duration{10 * time.Millisecond, 499 * time.Millisecond, 501 * time.Millisecond, time.Minute} {
 		for _, seek := range []bool{false, true} {
@@ -335,6 +337,7 @@ func withFullPausedBuffer(t *testing.T, opt kgo.Opt, test func(*testing.T, *rcte
 }
 
 func TestPausedRecordsAreEvictedOnlyOnceAnIdlePartitionHasARecord(t *testing.T) {
+	kafkatest.Slow(t)
 	t.Parallel()
 	for name, opt := range map[string]kgo.Opt{"bytes": rcconsumer.BufferBytes(rctest.MiB), "slots": kgo.MaxConcurrentFetches(1)} {
 		t.Run(name, func(t *testing.T) {
@@ -394,6 +397,7 @@ func TestLimitAfterAnEvictionEndsWithTheBacklogs(t *testing.T) {
 }
 
 func TestPausedRecordsAreNotEvictedForPausedPartitions(t *testing.T) {
+	kafkatest.Slow(t)
 	t.Parallel()
 	const partitions, bufferBytes = 96, 4 * rctest.MiB
 	for name, opt := range map[string]kgo.Opt{"bytes": kgo.WithHooks(), "slots": kgo.MaxConcurrentFetches(1)} {

@@ -123,6 +123,7 @@ func TestPartitionThatWasIdleHasNoTurnsSavedUp(t *testing.T) {
 }
 
 func TestLivePartitionsThatExceedTheHandlerStarveNoBacklog(t *testing.T) {
+	kafkatest.Slow(t)
 	t.Parallel()
 	const partitions, records = 12, 1200
 	for _, backlogs := range []int32{1, 6} {

@@ -7,6 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"example.com/readcommitted/internal/testkit/kafkatest"
 	"example.com/readcommitted/internal/testkit/kgotest"
 	"example.com/readcommitted/internal/testkit/testnet"
 	"example.com/readcommitted/rcconsumer"
@@ -85,6 +86,7 @@ func TestRetriesDoNotDownloadTheReadAheadAgain(t *testing.T) {
 }
 
 func TestReadAheadStartsOverAfterASeek(t *testing.T) {
+	kafkatest.Slow(t)
 	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 		stubBacklog(env, 1, 400)
 		b, c := rctest.NewBacklog(env, rctest.TCP(20*time.Millisecond))

@@ -179,6 +179,7 @@ func TestReadAheadFromASlowBrokerWithIrregularBatches(t *testing.T) {
 }
 
 func TestReadAheadStaysOff(t *testing.T) {
+	kafkatest.Slow(t)
 	t.Parallel()
 	slowly := func(env *rctest.Env, _ *rcconsumer.Consumer) { env.Sleep(time.Second) }
 	for name, test := range map[string]struct {

@@ -22,6 +22,7 @@ import (
 // testFetchErrorShouldClearPreferredReadReplica; IBM/sarama commits cbcd734b and
 // 2441dcb4; KAFKA-14372, KAFKA-14379.
 func TestFollowerErrorFallsBackToLeader(t *testing.T) {
+	kafkatest.Slow(t)
 	t.Parallel()
 	for _, code := range []*kerr.Error{
 		kerr.OffsetOutOfRange, kerr.NotLeaderForPartition, kerr.ReplicaNotAvailable, kerr.KafkaStorageError,
@@ -150,6 +151,7 @@ func TestFollowerTimeoutFallsBackToLeader(t *testing.T) {
 }
 
 func TestInvalidPreferredReplicaIsIgnored(t *testing.T) {
+	kafkatest.Slow(t)
 	for name, replica := range map[string]int32{"unknown broker": 77, "the leader itself": rctest.Leader} {
 		t.Run(name, func(t *testing.T) {
 			rctest.WithEnv(t, 3, 1, func(t *testing.T, env *rctest.Env) {
@@ -221,6 +223,7 @@ func TestFollowerRemovedWhileThrottledFallsBackToLeader(t *testing.T) {
 
 // The leader always redirects to a follower that cannot serve the partition.
 func TestReplicaRedirectsDoNotBusyLoop(t *testing.T) {
+	kafkatest.Slow(t)
 	for name, handler := range map[string]func(rctest.PartitionFetch) *kmsg.FetchResponseTopicPartition{
 		"error":                   rctest.Always(rctest.ErrorPartition(kerr.NotLeaderForPartition)),
 		"out of range":            rctest.Always(rctest.ErrorPartition(kerr.OffsetOutOfRange)),

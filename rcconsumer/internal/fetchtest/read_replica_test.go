@@ -11,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"example.com/readcommitted/internal/testkit/batchtest"
+	"example.com/readcommitted/internal/testkit/kafkatest"
 	"example.com/readcommitted/rcconsumer"
 	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
@@ -146,6 +147,7 @@ func TestLeaderChangeClearsPreferredReplica(t *testing.T) {
 }
 
 func TestQuietPartitionsStayAtTheirFollower(t *testing.T) {
+	kafkatest.Slow(t)
 	for name, test := range map[string]struct {
 		opts       []kgo.Opt
 		maxFetches int // in 25 seconds, which hold 50 long polls

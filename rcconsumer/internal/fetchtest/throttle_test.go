@@ -10,6 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"example.com/readcommitted/internal/testkit/batchtest"
+	"example.com/readcommitted/internal/testkit/kafkatest"
 	"example.com/readcommitted/rcconsumer"
 	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
@@ -107,6 +108,7 @@ func TestFetchHonoursThrottleTime(t *testing.T) {
 // KIP-219 sets no upper bound on the throttle time, and kgo honours any value. A
 // throttle of several weeks must affect only the broker that sent it.
 func TestMaxThrottleDelaysOnlyItsBroker(t *testing.T) {
+	kafkatest.Slow(t)
 	rctest.WithEnv(t, 2, 2, func(t *testing.T, env *rctest.Env) {
 		env.Stub(0, batchtest.Data(0, 9)).MaxBatches = 1
 		stub := env.Stub(1, batchtest.Data(0, 9))

@@ -13,6 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"example.com/readcommitted/internal/testkit/batchtest"
+	"example.com/readcommitted/internal/testkit/kafkatest"
 	"example.com/readcommitted/rcconsumer"
 	"example.com/readcommitted/rcconsumer/internal/partition"
 	"example.com/readcommitted/rcconsumer/internal/rctest"
@@ -172,6 +173,7 @@ func TestOtherBacklogsAddLittleWorkToARecord(t *testing.T) {
 
 // The short backlogs count as live, and polls would take 20 minutes to finish their batches.
 func TestLiveRecordBesideManyShortBacklogs(t *testing.T) {
+	kafkatest.Slow(t)
 	backlog := wideBacklog{partitions: 100, batches: 1, batchRecords: 1200, valueBytes: 100, codec: batchtest.Zstd}
 	rctest.WithEnv(t, 1, backlog.partitions+1, func(t *testing.T, env *rctest.Env) {
 		backlog.stub(env)
@@ -193,6 +195,7 @@ func TestLiveRecordBesideManyShortBacklogs(t *testing.T) {
 
 // The few bursts leave little open, however many other partitions have a new record.
 func TestBurstsAmongManyLiveRecordsWaitForNoBacklog(t *testing.T) {
+	kafkatest.Slow(t)
 	const live = 300
 	backlog := wideBacklog{partitions: 40, batches: 10, batchRecords: 1000, valueBytes: 100, codec: batchtest.None}
 	rctest.WithEnv(t, 1, backlog.partitions+live, func(t *testing.T, env *rctest.Env) {
@@ -249,6 +252,7 @@ func TestTurnsOfLivePartitionsGoByTime(t *testing.T) {
 
 // A request has only some of the backlogs, and each must get its turn.
 func TestEachOfManyBacklogsGetsItsTurn(t *testing.T) {
+	kafkatest.Slow(t)
 	backlog := wideBacklog{partitions: 700, batches: 20, batchRecords: 100, valueBytes: 100, codec: batchtest.None}
 	rctest.WithEnv(t, 1, backlog.partitions, func(t *testing.T, env *rctest.Env) {
 		backlog.stub(env)

@@ -8,6 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"example.com/readcommitted/internal/testkit/kafkatest"
 	"example.com/readcommitted/internal/testkit/testseed"
 	"example.com/readcommitted/rcconsumer"
 	"example.com/readcommitted/rcconsumer/internal/rctest"
@@ -16,6 +17,7 @@ import (
 // A non-transactional topic has no markers or aborted records to commit past, so
 // commits must equal kgo's.
 func TestNonTransactionalCommitsMatchKgo(t *testing.T) {
+	kafkatest.Slow(t)
 	t.Parallel()
 	tests := []struct {
 		name    string

@@ -71,6 +71,7 @@ func newSession(env *rctest.Env, opts ...kgo.Opt) *rcconsumer.GroupTransactSessi
 }
 
 func TestWhichMembersRenewACommit(t *testing.T) {
+	kafkatest.Slow(t)
 	t.Parallel()
 	adjust := rctest.AdjustOffsets(func(starts map[string]map[int32]kgo.Offset) { starts[rctest.Topic][0] = rctest.Exactly(1) })
 	for name, test := range map[string]struct {

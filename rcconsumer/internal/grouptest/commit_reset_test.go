@@ -13,6 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"example.com/readcommitted/internal/testkit/kafkatest"
 	"example.com/readcommitted/rcconsumer"
 	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
@@ -146,6 +147,7 @@ func TestResetThatSkipsRecordsIsCommittedOnlyOnRequest(t *testing.T) {
 
 // The reset goes to 20, and the record there is returned before any commit. A restart must not reset again.
 func TestResetIsCommittedBeforeAnUnacknowledgedRecord(t *testing.T) {
+	kafkatest.Slow(t)
 	t.Parallel()
 	ownRevoke := rcconsumer.OnPartitionsRevoked(func(context.Context, *rcconsumer.Consumer, map[string][]int32) {})
 	for name, test := range map[string]struct {

@@ -101,6 +101,7 @@ func TestPatternReadsATopicThatReturnsAfterItsDeletion(t *testing.T) {
 }
 
 func TestGroupThatNeverCommitsRepeatsAFoundTopicOnlyAtFirst(t *testing.T) {
+	kafkatest.Slow(t)
 	rctest.WithEnv(t, 1, 0, func(t *testing.T, env *rctest.Env) {
 		c := env.Consumer(append(patternGroups["classic"][:2:2], kgo.ConsumeTopics("^t$"), kgo.ConsumeRegex(), rctest.StartAtEnd, rctest.ManualCommit)...)
 		env.Sleep(time.Minute)

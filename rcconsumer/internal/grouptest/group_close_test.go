@@ -19,6 +19,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"example.com/readcommitted/internal/testkit/kafkatest"
 	"example.com/readcommitted/internal/testkit/kgotest"
 	"example.com/readcommitted/internal/testkit/testnet"
 	"example.com/readcommitted/rcconsumer"
@@ -224,6 +225,7 @@ func hangRequests(env *rctest.Env, keys ...kmsg.Key) {
 // If a membership ends during a rebalance, kgo's last callback lists the next assignment, which the
 // application has not received.
 func TestLastCallbackListsOwnedPartitions(t *testing.T) {
+	kafkatest.Slow(t)
 	endings := map[string]func(*rctest.Env, *rcconsumer.Consumer, context.CancelFunc){
 		"Close":      func(_ *rctest.Env, c *rcconsumer.Consumer, _ context.CancelFunc) { c.Close() },
 		"LeaveGroup": func(_ *rctest.Env, c *rcconsumer.Consumer, _ context.CancelFunc) { c.LeaveGroup() },

@@ -12,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"example.com/readcommitted/internal/testkit/kafkatest"
 	"example.com/readcommitted/internal/testkit/testseed"
 	"example.com/readcommitted/rcconsumer"
 	"example.com/readcommitted/rcconsumer/internal/rctest"
@@ -35,6 +36,7 @@ func requireNoDuplicates(t *testing.T, members ...*rctest.Member) {
 }
 
 func TestRebalancesDeliverEachRecordOnce(t *testing.T) {
+	kafkatest.Slow(t)
 	rctest.ForEachBalancerWithCommits(t, 4, func(t *testing.T, env *rctest.Env, opts []kgo.Opt) {
 		opts = append(opts, kgo.DisableAutoCommit(), kgo.BlockRebalanceOnPoll())
 		a := env.Join(commitPolled, opts...)
@@ -67,6 +69,7 @@ func TestRebalancesDeliverEachRecordOnce(t *testing.T) {
 // With auto-commit and without BlockRebalanceOnPoll, a crash still loses no
 // records.
 func TestMemberCrashRedeliversOnlyUncommittedRecords(t *testing.T) {
+	kafkatest.Slow(t)
 	rctest.ForEachBalancer(t, 3, func(t *testing.T, env *rctest.Env, opts []kgo.Opt) {
 		opts = append(opts, kgo.SessionTimeout(6*time.Second), kgo.RebalanceTimeout(3*time.Second))
 		env.SetGroupConfigs("g", map[string]string{"consumer.session.timeout.ms": "6000"})
@@ -110,6 +113,7 @@ func TestRegexGroupConsumesNewTopic(t *testing.T) {
 
 // Source: KIP-345.
 func TestStaticMemberRejoinsWithoutRebalance(t *testing.T) {
+	kafkatest.Slow(t)
 	rctest.ForEachBalancer(t, 4, func(t *testing.T, env *rctest.Env, opts []kgo.Opt) {
 		var log rctest.CallbackLog
 		other := env.Join(nil, append(append(opts, log.Options()...), kgo.InstanceID("stays"))...)

@@ -13,6 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"example.com/readcommitted/internal/testkit/kafkatest"
 	"example.com/readcommitted/rcconsumer"
 	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
@@ -52,6 +53,7 @@ func pollAndCommit(d *rctest.Driver) {
 }
 
 func TestGroupStartOffsetMatchesKgo(t *testing.T) {
+	kafkatest.Slow(t)
 	tests := []struct {
 		name    string
 		before  []int64

@@ -66,6 +66,7 @@ func TestAddedPartitionStartsAtItsLogStart(t *testing.T) {
 }
 
 func TestCreatedTopicStartsAtItsLogStart(t *testing.T) {
+	kafkatest.Slow(t)
 	forEachSubscription(t, 0, func(t *testing.T, env *rctest.Env, opts []kgo.Opt) {
 		c := env.Consumer(opts...)
 		env.Sleep(time.Minute + time.Second/3)
@@ -77,6 +78,7 @@ func TestCreatedTopicStartsAtItsLogStart(t *testing.T) {
 }
 
 func TestStaleBrokerCausesNoReadOfOldRecords(t *testing.T) {
+	kafkatest.Slow(t)
 	for stale := range int32(3) {
 		t.Run(fmt.Sprint(stale), func(t *testing.T) {
 			forEachSubscription(t, 2, func(t *testing.T, env *rctest.Env, opts []kgo.Opt) {
@@ -142,6 +144,7 @@ func awaitStart(t *testing.T, c *rcconsumer.Consumer, topic string) {
 
 // The consumer has known the topic with one partition, or not at all.
 func TestFoundPartitionsKeepTheStartOption(t *testing.T) {
+	kafkatest.Slow(t)
 	t.Parallel()
 	topics := kgo.ConsumeTopics(rctest.Topic)
 	add := func(c *rcconsumer.Consumer) { c.AddConsumeTopics(rctest.Topic) }
@@ -175,6 +178,7 @@ func TestFoundPartitionsKeepTheStartOption(t *testing.T) {
 }
 
 func TestPatternStartsLaterPartitionsAtTheLogStart(t *testing.T) {
+	kafkatest.Slow(t)
 	t.Parallel()
 	for name, group := range map[string][]kgo.Opt{"no group": nil, "group": {kgo.ConsumerGroup("g"), kgo.Balancers(kgo.RangeBalancer())}} {
 		t.Run(name, func(t *testing.T) {

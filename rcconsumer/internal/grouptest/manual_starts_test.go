@@ -23,6 +23,7 @@ import (
 
 // The member has a record in partition 0 of its topic. Partition 1, and the topic "live", are quiet.
 func TestWhichStartsFollowAnOwnCommit(t *testing.T) {
+	kafkatest.Slow(t)
 	t.Parallel()
 	kafkatest.NeedsSynctests(t)
 	type commit func(context.Context, *rctest.Env, *rcconsumer.Consumer, *kgo.Record)

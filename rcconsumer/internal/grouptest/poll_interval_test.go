@@ -12,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"example.com/readcommitted/internal/testkit/kafkatest"
 	"example.com/readcommitted/internal/testkit/testnet"
 	"example.com/readcommitted/rcconsumer"
 	"example.com/readcommitted/rcconsumer/internal/rctest"
@@ -20,6 +21,7 @@ import (
 // kgo keeps heartbeating when the application stops polling. Source: KIP-62
 // (max.poll.interval.ms).
 func TestMaxPollIntervalReleasesPartitionsUntilNextPoll(t *testing.T) {
+	kafkatest.Slow(t)
 	rctest.ForEachBalancer(t, 2, func(t *testing.T, env *rctest.Env, opts []kgo.Opt) {
 		for p := range int32(2) {
 			env.Produce(rctest.Topic, p, "a", "b", "c", "d")

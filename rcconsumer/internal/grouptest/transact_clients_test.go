@@ -71,6 +71,7 @@ func TestTransactSessionClosesSASLMechanismOnce(t *testing.T) {
 }
 
 func TestTransactSessionHasOneGroupMember(t *testing.T) {
+	kafkatest.Slow(t)
 	for name, opts := range map[string][]kgo.Opt{
 		"regex":       {kgo.ConsumeRegex(), kgo.ConsumeExcludeTopics("^internal")},
 		"static":      {kgo.InstanceID("one")},

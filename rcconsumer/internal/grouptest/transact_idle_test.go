@@ -61,6 +61,7 @@ func eachIdleStall(t *testing.T, test func(t *testing.T, e *rctest.ETL, resume f
 }
 
 func TestIdleCommitExcludesOutput(t *testing.T) {
+	kafkatest.Slow(t)
 	t.Parallel()
 	for try, want := range map[kgo.TransactionEndTry]string{kgo.TryCommit: "abc1234", kgo.TryAbort: "abc"} {
 		for name, produce := range map[string]func(*rctest.ETL, *kgo.Record){

@@ -113,12 +113,12 @@ func TestHoldFollowsTheRecordsBeforeIt(t *testing.T) {
 
 // The application is so slow that an error and records are ready at each poll.
 func TestErrorsAndRecordsGetPollsOfTheirOwn(t *testing.T) {
-	const healthy, perPartition = 6, 500
-	for _, limit := range []int{1, 70, 0} {
+	const healthy = 6
+	for limit, perPartition := range map[int]int{1: 20, 70: 500, 0: 500} { // each poll takes 6 s
 		t.Run(fmt.Sprint(limit), func(t *testing.T) {
 			rctest.WithEnv(t, 1, healthy+3, func(t *testing.T, env *rctest.Env) {
 				for p := range int32(healthy) {
-					env.Stub(p, batchtest.Data(0, perPartition-1))
+					env.Stub(p, batchtest.Data(0, int64(perPartition)-1))
 				}
 				env.Stub(healthy, rctest.TwoEpochs(batchtest.Commit)...)
 				env.Stub(healthy+1, rctest.TwoEpochs(batchtest.Abort)...)
@@ -152,6 +152,7 @@ func TestMalformedOutcomesAreAnErrorOfNew(t *testing.T) {
 
 // Producer 1 has no marker for offsets 0, 2 and 4. As on Kafka, the list treats them as a part of its next transaction.
 func TestStatedOutcomeDecidesOnlyItsTransaction(t *testing.T) {
+	kafkatest.Slow(t)
 	modes := map[string][]kgo.Opt{"default": nil, "RequireMarkers": {rctest.RequireMarkers}, "TrustAbortedList": {rctest.TrustList}}
 	for name, opts := range modes {
 		for i := range 2 * 2 * 2 * 2 {

@@ -54,6 +54,7 @@ func fetchByName() kgo.Opt {
 
 // The first read takes 3.5 s. The second takes as long, or four times as long.
 func TestSecondReadOfAKnownEndHasNoLimit(t *testing.T) {
+	kafkatest.Slow(t)
 	for want, opt := range map[rctest.Fate]kgo.Opt{rctest.Held: kgo.WithHooks(), rctest.Dropped: fetchByName()} {
 		for _, second := range []int{4_000_000, 1_000_000} {
 			t.Run(fmt.Sprint(want, " at ", second), func(t *testing.T) {
@@ -76,6 +77,7 @@ func TestSecondReadOfAKnownEndHasNoLimit(t *testing.T) {
 
 // The later assignments have a link on which the proof is 10 s away.
 func TestHoldOutlastsRebalances(t *testing.T) {
+	kafkatest.Slow(t)
 	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 		env.Stub(0, rctest.DistantEnd(10, rctest.Held)...)
 		link := linkOf(env, 20_000_000)
@@ -107,6 +109,7 @@ func throttleEverySecondResponse(env *rctest.Env, quota int) {
 }
 
 func TestOtherBacklogsUseUpNoWait(t *testing.T) {
+	kafkatest.Slow(t)
 	plain := plainLog(14, false)
 	for _, test := range []struct {
 		name             string
@@ -161,6 +164,7 @@ func TestResponsesInFlightFromOtherBrokersUseUpNoWait(t *testing.T) {
 
 // Before the others get their backlogs, partition 0 has had the whole download.
 func TestEarlierTrafficMakesNoThrottleAPartitionsOwn(t *testing.T) {
+	kafkatest.Slow(t)
 	const others, earlier = 23, 200
 	rctest.WithEnv(t, 1, others+1, func(t *testing.T, env *rctest.Env) {
 		stub := env.Stub(0, rctest.BatchesOf(earlier, 1, 250_000, batchtest.None)...)

@@ -11,6 +11,7 @@ import (
 
 	"example.com/readcommitted/internal/markerwait"
 	"example.com/readcommitted/internal/testkit/batchtest"
+	"example.com/readcommitted/internal/testkit/kafkatest"
 	"example.com/readcommitted/internal/testkit/testnet"
 	"example.com/readcommitted/rcconsumer"
 	"example.com/readcommitted/rcconsumer/internal/rctest"
@@ -57,6 +58,7 @@ func TestWaitLeavesTimeForARemoteRead(t *testing.T) {
 }
 
 func TestSeekAfterAWrongVerdictReadsAgain(t *testing.T) {
+	kafkatest.Slow(t)
 	for _, keepsItsRead := range []bool{false, true} {
 		t.Run(fmt.Sprint("records are buffered: ", keepsItsRead), func(t *testing.T) {
 			rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {

@@ -255,6 +255,7 @@ func TestListedAbortEndsAtAGap(t *testing.T) {
 
 // The producer was killed, so its marker is 40 MB away.
 func TestListedTransactionWaitsUpToTheLimit(t *testing.T) {
+	kafkatest.Slow(t)
 	log := new(batchtest.Replica)
 	log.Write(7, 1, 100)
 	for range 2500 {

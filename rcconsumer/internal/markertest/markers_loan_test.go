@@ -106,6 +106,7 @@ func TestLastingWaitLeavesNoResponseOnTheHeap(t *testing.T) {
 // The paused partitions' records have waited in responses that they share with the others. No poll frees those, so a turn
 // must not wait for that memory.
 func TestPausedRecordsThatHaveWaitedHoldUpNoTurn(t *testing.T) {
+	kafkatest.Slow(t)
 	const partitions, paused = 12, 6
 	log := staggered(1, 10_000, 60, 240)
 	for range 12 { // the order in a request is random

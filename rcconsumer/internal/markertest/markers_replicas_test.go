@@ -203,6 +203,7 @@ func TestRaisedReplicaFetchBytesMattersOnlyBeyondTheLimits(t *testing.T) {
 }
 
 func TestStartInsideLargeTransactionsOnManyPartitions(t *testing.T) {
+	kafkatest.Slow(t)
 	const partitions = 96
 	log := transactions("c", 1_500_000, 0)
 	for name, test := range map[string]struct {
@@ -240,6 +241,7 @@ func TestStartInsideLargeTransactionsOnManyPartitions(t *testing.T) {
 }
 
 func TestSeekBeforeEachPollRestartsNoWait(t *testing.T) {
+	kafkatest.Slow(t)
 	log := transactions("ccaacc", 1_500_000, 10<<20)
 	for _, bandwidth := range []int{0, 1_000_000} {
 		for _, limit := range []int{0, 100} {
@@ -282,6 +284,7 @@ func TestSeekBackRaisesNoLimit(t *testing.T) {
 }
 
 func TestWaitHoldsUpNoOtherPartition(t *testing.T) {
+	kafkatest.Slow(t)
 	const waiting, backlog = 8, 8
 	log, plain := transactions("cc", 3_000_000, 0), new(batchtest.Replica)
 	for range 1000 {
@@ -362,6 +365,7 @@ func TestEvictionsRepeatNoWait(t *testing.T) {
 }
 
 func TestAbortsOfASessionRepeatNoWait(t *testing.T) {
+	kafkatest.Slow(t)
 	const partitions = 12
 	log := transactions("cc", 1_500_000, 0)
 	rctest.WithEnv(t, 1, partitions, func(t *testing.T, env *rctest.Env) {

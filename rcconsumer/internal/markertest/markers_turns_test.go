@@ -47,6 +47,7 @@ func staggeredWithOutcome(commit bool, producers, batchBytes, txnBatches, batche
 }
 
 func TestWaitsTakeTurnsAtTheRoom(t *testing.T) {
+	kafkatest.Slow(t)
 	for name, test := range map[string]struct {
 		log        *batchtest.Replica
 		partitions int32
@@ -195,6 +196,7 @@ func TestLiveRecordsDelayNoFirstMarker(t *testing.T) {
 
 // The loop pauses each partition while it handles its records.
 func TestPausedPartitionKeepsItsWaitingBatches(t *testing.T) {
+	kafkatest.Slow(t)
 	const partitions = 8
 	log := staggered(8, 5000, 50, 1200)
 	rctest.WithEnv(t, 1, partitions, func(t *testing.T, env *rctest.Env) {
@@ -207,6 +209,7 @@ func TestPausedPartitionKeepsItsWaitingBatches(t *testing.T) {
 
 // The program handles each partition on a goroutine of its own, at 100 kB a second.
 func TestTurnsDoNotSlowAProgramThatIsTheBottleneck(t *testing.T) {
+	kafkatest.Slow(t)
 	const partitions = 16
 	log := staggered(1, 5000, 400, 800)
 	rctest.WithEnv(t, 1, partitions, func(t *testing.T, env *rctest.Env) {

@@ -88,6 +88,7 @@ func omitsOffsetsAtEnd(env *rctest.Env, stub *rctest.StubPartition) *rctest.Stub
 }
 
 func TestIdlePartitionWithoutOffsetsIsHealthyAndCaughtUp(t *testing.T) {
+	kafkatest.Slow(t)
 	events := map[string]func(*rctest.Env, *rcconsumer.Consumer){
 		"none":                   func(*rctest.Env, *rcconsumer.Consumer) {},
 		"seek back over markers": func(_ *rctest.Env, c *rcconsumer.Consumer) { rctest.Seek(c, 1) },

@@ -11,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"example.com/readcommitted/internal/testkit/batchtest"
+	"example.com/readcommitted/internal/testkit/kafkatest"
 	"example.com/readcommitted/rcconsumer"
 	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
@@ -100,6 +101,7 @@ func TestNoEndOffsetRefreshWhileFetching(t *testing.T) {
 // Refreshing takes two requests per leader every four seconds, regardless of the
 // partition count.
 func TestEndOffsetRefreshRequestRate(t *testing.T) {
+	kafkatest.Slow(t)
 	const partitions, brokers = 200, 3
 	rctest.WithEnv(t, brokers, partitions, func(t *testing.T, env *rctest.Env) {
 		for p := range int32(partitions) {

@@ -8,11 +8,13 @@ import (
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"example.com/readcommitted/internal/testkit/kafkatest"
 	"example.com/readcommitted/rcconsumer"
 	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
 
 func TestDeletionDuringRetriesIsOneLoss(t *testing.T) {
+	kafkatest.Slow(t)
 	t.Parallel()
 	for mode, opts := range map[string][]kgo.Opt{
 		"direct":   {rctest.StartAt(0)},

@@ -13,6 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"example.com/readcommitted/internal/testkit/batchtest"
+	"example.com/readcommitted/internal/testkit/kafkatest"
 	"example.com/readcommitted/rcconsumer"
 	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
@@ -81,6 +82,7 @@ func TestLossAtAStart(t *testing.T) {
 }
 
 func TestLossWhileConsuming(t *testing.T) {
+	kafkatest.Slow(t)
 	t.Parallel()
 	const noSeek = -1
 	for name, test := range map[string]struct { // the consumer has read 10 of 100 offsets

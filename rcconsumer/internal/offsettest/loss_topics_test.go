@@ -14,6 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 	"github.com/twmb/franz-go/pkg/kversion"
 
+	"example.com/readcommitted/internal/testkit/kafkatest"
 	"example.com/readcommitted/rcconsumer"
 	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
@@ -69,6 +70,7 @@ func TestReturnOfAFinishedTopicIsNoLoss(t *testing.T) {
 }
 
 func TestReturnOfAFinishedTopicIsNoLossToAnyMember(t *testing.T) {
+	kafkatest.Slow(t)
 	rctest.ForEachBalancer(t, 2, func(t *testing.T, env *rctest.Env, opts []kgo.Opt) {
 		var members []*rctest.Member
 		for range 3 {

@@ -16,6 +16,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 	"github.com/twmb/franz-go/pkg/kversion"
 
+	"example.com/readcommitted/internal/testkit/kafkatest"
 	"example.com/readcommitted/internal/testkit/testnet"
 	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
@@ -119,6 +120,7 @@ func omitBroker(resp *kmsg.MetadataResponse) {
 }
 
 func TestUnreadablePartitionCausesFewMetadataRequests(t *testing.T) {
+	kafkatest.Slow(t)
 	// kgo's count depends on its jitter, so one below usual does not count.
 	test := func(t *testing.T, usual int, fault func(*outage), opts func(*outage) []kgo.Opt) {
 		t.Parallel()

@@ -14,6 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kversion"
 
 	"example.com/readcommitted/internal/testkit/batchtest"
+	"example.com/readcommitted/internal/testkit/kafkatest"
 	"example.com/readcommitted/rcconsumer"
 	"example.com/readcommitted/rcconsumer/internal/rctest"
 	"example.com/readcommitted/rcconsumer/internal/testhook"
@@ -479,6 +480,7 @@ func TestSeekWithoutAnEpochIsNotATruncation(t *testing.T) {
 }
 
 func TestSeeksOfOneCallShareAValidation(t *testing.T) {
+	kafkatest.Slow(t)
 	const partitions, calls = 500, 10
 	rctest.WithEnv(t, 1, partitions, func(t *testing.T, env *rctest.Env) {
 		to := map[int32]kgo.EpochOffset{}

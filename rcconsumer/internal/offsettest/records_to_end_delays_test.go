@@ -22,6 +22,7 @@ import (
 
 // Partition 0 has 100 records before its end. For each of them, partition 1 gets ten.
 func TestPartitionsPastTheirEndsGiveWayToTheFirstLoad(t *testing.T) {
+	kafkatest.Slow(t)
 	rctest.WithEnv(t, 1, 3, func(t *testing.T, env *rctest.Env) {
 		backlog, busy := env.Stub(0), env.Stub(1)
 		env.Stub(2)
@@ -86,6 +87,7 @@ func TestPausedPartitionIsJudgedOnceItsStartIsKnown(t *testing.T) {
 
 // Partition 1 gets a record after it has given way for over 30 s, so that no request watches its end any more.
 func TestPartitionThatGivesWayIsNotCaughtUpOnOldEnds(t *testing.T) {
+	kafkatest.Slow(t)
 	rctest.WithEnv(t, 2, 2, func(t *testing.T, env *rctest.Env) {
 		env.Stub(0, rctest.BatchesOf(1500, 1, 20_000, batchtest.None)...)
 		other := env.Stub(1)
@@ -103,6 +105,7 @@ func TestPartitionThatGivesWayIsNotCaughtUpOnOldEnds(t *testing.T) {
 }
 
 func TestPartitionsPastTheirEndsGoOnWhileALoadOnlyWaits(t *testing.T) {
+	kafkatest.Slow(t)
 	for name, block := range map[string]func(*rctest.Env){
 		"transaction":  func(*rctest.Env) {},
 		"broker down":  func(env *rctest.Env) { env.DisconnectFetch[0] = true },

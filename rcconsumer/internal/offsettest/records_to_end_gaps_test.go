@@ -56,6 +56,7 @@ func TestRecordsToEndReadsOnAfterAGap(t *testing.T) {
 // The handler takes 100 ms for each of 40 records, and the producer writes two meanwhile. Gaps come from the cleaner, or
 // from a broker that hides markers.
 func TestRecordsToEndBehindAFasterProducer(t *testing.T) {
+	kafkatest.Slow(t)
 	for name, test := range map[string]struct {
 		compacted bool
 		step      int64

@@ -149,6 +149,7 @@ func TestStaleFirstTopicIDKeepsTheStartOffset(t *testing.T) {
 
 // One of the two members has no partition of the old topic.
 func TestEveryMemberCommitsInARecreatedTopic(t *testing.T) {
+	kafkatest.Slow(t)
 	for name, subscription := range map[string][]kgo.Opt{"named": nil, "regex": {kgo.ConsumeRegex()}} {
 		t.Run(name, func(t *testing.T) {
 			rctest.ForEachBalancer(t, 1, func(t *testing.T, env *rctest.Env, opts []kgo.Opt) {
@@ -174,6 +175,7 @@ func TestEveryMemberCommitsInARecreatedTopic(t *testing.T) {
 
 // An eager balancer revokes all partitions in any rebalance, so it is not among the cases.
 func TestRecreatedTopicHoldsUpNoOther(t *testing.T) {
+	kafkatest.Slow(t)
 	for name, subscription := range map[string][]kgo.Opt{"named": nil, "regex": {kgo.ConsumeRegex()}} {
 		t.Run(name, func(t *testing.T) {
 			kafkatest.NeedsSynctests(t)
@@ -246,6 +248,7 @@ func recordCommits(env *rctest.Env) *commitRecorder {
 // OffsetCommit v10 the broker checks the topic ID. With older versions, only the
 // consumer can.
 func TestOldOffsetsAreNotCommittedToRecreatedTopic(t *testing.T) {
+	kafkatest.Slow(t)
 	byName := kversion.Stable()
 	byName.SetMaxKeyVersion(int16(kmsg.OffsetCommit), 9)
 	clusters := map[string][]kfake.Opt{"by ID": nil, "by name": {kfake.MaxVersions(byName)}}

@@ -11,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"example.com/readcommitted/internal/testkit/batchtest"
+	"example.com/readcommitted/internal/testkit/kafkatest"
 	"example.com/readcommitted/internal/testkit/testnet"
 	"example.com/readcommitted/rcconsumer"
 	"example.com/readcommitted/rcconsumer/internal/rctest"
@@ -97,6 +98,7 @@ func TestWaitProcessedOfAQuietConsumerTakesOneRoundTrip(t *testing.T) {
 
 // Partition 0 has 100 records before its end. For each of them, partition 1 gets ten.
 func TestPartitionsPastTheirEndsGiveWayToTheFirstWait(t *testing.T) {
+	kafkatest.Slow(t)
 	for name, ends := range map[string][]rcconsumer.End{
 		"high watermark": {rcconsumer.ToHighWatermark}, "LSO": {rcconsumer.ToLastStableOffset},
 		"both": {rcconsumer.ToHighWatermark, rcconsumer.ToLastStableOffset},

@@ -126,6 +126,7 @@ func TestStalledGroupHasAnAgeWhateverHidesItsRecord(t *testing.T) {
 
 // One age below the alert's threshold would end the alert, so this holds from the first collection.
 func TestNewExporterEstimatesTheAgeOfAMovingCommit(t *testing.T) {
+	kafkatest.Slow(t)
 	const step, stepsPerCollection = 10 * time.Second, 3
 	for name, tt := range map[string]struct {
 		behind          []int64 // steps, for each group

@@ -40,6 +40,7 @@ func servedLog(entries []string, from int64) (log bt.Log) {
 }
 
 func TestFencesAreToldFromLosses(t *testing.T) {
+	kafkatest.Slow(t)
 	long := strings.Repeat("T1 ", fenceLookBack+1)
 	for name, tt := range map[string]struct {
 		log    string

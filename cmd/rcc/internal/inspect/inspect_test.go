@@ -209,6 +209,7 @@ func explainAll(t *testing.T, c *kafkatest.Cluster, topic string) string {
 }
 
 func TestLiveAgreesWithDirectory(t *testing.T) {
+	kafkatest.Slow(t)
 	kafkatest.Each(t, kafkatest.Config{}, func(t *testing.T, c *kafkatest.Cluster) {
 		topic, id := c.Topic(t, kafkatest.TopicConfig{Partitions: 2}), kafkatest.Name(t)
 		a, b := c.Producer(t, kafkatest.ProducerConfig{TransactionalID: id}), c.Producer(t, kafkatest.ProducerConfig{TransactionalID: kafkatest.Name(t)})

@@ -65,6 +65,7 @@ func TestUnwrittenMarkerNeedsNoRebuild(t *testing.T) {
 }
 
 func TestCountNamesEachMissingMarkerUpToALimit(t *testing.T) {
+	kafkatest.Slow(t)
 	for _, markers := range []int{15, 25, cli.MaxMissingMarkers, cli.MaxMissingMarkers + 2} {
 		var log bt.Log
 		for i := range markers + 1 {

@@ -196,6 +196,7 @@ func TestCountSuggestsForceOnlyIfNoLookupCanFindAProof(t *testing.T) {
 }
 
 func TestCountLooksUpNoRunningTransaction(t *testing.T) {
+	kafkatest.Slow(t)
 	c := kafkatest.Fake(t, kafkatest.Config{})
 	topic := c.Topic(t, kafkatest.TopicConfig{})
 	c.Producer(t, kafkatest.ProducerConfig{TransactionalID: kafkatest.Name(t)}).Produce(t, topic, 0, kafkatest.Values("open"))

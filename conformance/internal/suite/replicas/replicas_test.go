@@ -42,6 +42,7 @@ func TestSpansStartAndEndAtEveryBatch(t *testing.T) {
 
 // kfake's followers refuse consumers, so the sweep makes each the leader.
 func TestSweepChecksEveryReplica(t *testing.T) {
+	kafkatest.Slow(t)
 	type partition = kmsg.FetchResponseTopicPartition
 	for _, test := range []struct {
 		name   string
@@ -92,6 +93,7 @@ func TestSweepChecksEveryReplica(t *testing.T) {
 
 // kfake accepts a reassignment and ignores it, and this hook does nothing.
 func TestNoScenarioPassesWithoutItsSituation(t *testing.T) {
+	kafkatest.Slow(t)
 	for _, s := range Cases {
 		t.Run(s.ID, func(t *testing.T) {
 			t.Parallel()
