@@ -54,6 +54,6 @@ func (w *Worker) useRoomLocked() {
 	for _, p := range w.tracker.ResumeAny() {
 		w.consumer.ResumeFetchPartitions(listOf(p))
 	}
-	w.poller.wakePollerLocked()
-	w.handlers.wakeHandlerLocked()
+	w.poller.wakeLocked()
+	w.handlers.wakeLocked()
 }

@@ -24,7 +24,7 @@ const (
 // reporter logs the problems that last, on a goroutine of its own.
 type reporter struct{ w *Worker }
 
-func (r *reporter) report(ctx context.Context) {
+func (r *reporter) run(ctx context.Context) {
 	w := r.w
 	tick, stuck := time.NewTicker(reportInterval), time.NewTicker(w.cfg.StuckAfter/2)
 	defer tick.Stop()
