@@ -50,7 +50,7 @@ linters:
           deny:
             - pkg: github.com/twmb/franz-go/pkg/kfake
               desc: kfake is for tests and the CLI
-        # A released adapter must build with a newer library, whose other internal packages may change.
+        # An adapter shows that the public API is enough, apart from a few helpers.
         adapters-use-stable-api:
           list-mode: lax
           files: ["${config-path}/{rckafkago,rcpostgres,rcprom}/**", "!$test"]

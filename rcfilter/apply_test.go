@@ -55,7 +55,7 @@ func TestFaultyExchanges(t *testing.T) {
 		"another epoch":     {func(x *exchange) { x.req.Topics[0].Partitions[0].CurrentLeaderEpoch++ }, "has changed during a wait", true},
 	} {
 		t.Run(name, func(t *testing.T) {
-			log, f := logOf(t, append(largeTxn(7, 5), batchtest.Commit(5, 7))...), rcfilter.New(rcfilter.Config{})
+			log, f := logOf(t, append(largeTxn(5), batchtest.Commit(5, 7))...), rcfilter.New(rcfilter.Config{})
 			require.NoError(t, exchangeOf(f, log).applyTo(f))
 			faulty := exchangeOf(f, log)
 			test.change(&faulty)

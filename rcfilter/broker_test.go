@@ -136,7 +136,7 @@ func (c *client) request(level int8) {
 }
 
 // largeTxn returns a transaction of batches of one record of 256 KiB, without its marker.
-func largeTxn(producer int64, batches int) []batchtest.Entry { return largeTxnAt(0, producer, batches) }
+func largeTxn(batches int) []batchtest.Entry { return largeTxnAt(0, 7, batches) }
 
 func largeTxnAt(first, producer int64, batches int) (entries []batchtest.Entry) {
 	value := make([]byte, 256<<10)

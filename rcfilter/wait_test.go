@@ -48,7 +48,7 @@ func TestStallAtHiddenMarkersNamesTheSetting(t *testing.T) {
 
 // The broker's list omits the aborted transaction, and the consumers behind the proxy get no list at all.
 func TestProxyPassesOnCommittedBatchesAndAllMarkers(t *testing.T) {
-	upstream := logOf(t, append(largeTxn(7, 8), batchtest.Data(8, 9).Txn(8).Codec(batchtest.Zstd), batchtest.Abort(10, 7), batchtest.Data(11, 11), batchtest.Commit(12, 8))...)
+	upstream := logOf(t, append(largeTxn(8), batchtest.Data(8, 9).Txn(8).Codec(batchtest.Zstd), batchtest.Abort(10, 7), batchtest.Data(11, 11), batchtest.Commit(12, 8))...)
 	var passedOn []byte
 	proxy := newClient(rcfilter.Config{}, upstream)
 	proxy.take = func(f *rcfilter.Filter) {
@@ -84,7 +84,7 @@ func TestHeapOfManyWaitsAtOnce(t *testing.T) {
 	if testing.Short() {
 		waits = 20
 	}
-	log := logOf(t, append(largeTxn(7, batches), batchtest.Abort(batches, 7), batchtest.Data(batches+1, batches+1))...)
+	log := logOf(t, append(largeTxn(batches), batchtest.Abort(batches, 7), batchtest.Data(batches+1, batches+1))...)
 	before := liveHeap()
 	c := newClient(rcfilter.Config{}, slices.Repeat([]*partitionLog{log}, waits)...)
 	c.rounds(8)
@@ -103,7 +103,7 @@ func TestHeapOfManyWaitsAtOnce(t *testing.T) {
 func TestBatchesBeyondBufferBytesAreDownloadedTwice(t *testing.T) {
 	const batches, size = 32, 8 << 20
 	for bufferBytes, want := range map[int]float64{0: 1.5, 2 * size: 1} {
-		log := logOf(t, append(largeTxn(7, batches), batchtest.Commit(batches, 7))...)
+		log := logOf(t, append(largeTxn(batches), batchtest.Commit(batches, 7))...)
 		c := newClient(rcfilter.Config{BufferBytes: bufferBytes}, log)
 		c.rounds(30)
 		require.Len(t, c.offsets[0], batches)

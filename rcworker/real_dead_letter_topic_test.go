@@ -34,13 +34,15 @@ func TestRealReplayRefusesLettersAfterItsCommitHasExpired(t *testing.T) {
 	c := kafkatest.Real(t, kafkatest.Config{Private: true, Settings: map[string]string{"offsets.retention.minutes": "1", "offsets.retention.check.interval.ms": "1000"}})
 	const letterCount = 100
 	var calls atomic.Int32
-	count := func(context.Context, *kgo.Record) error {
-		calls.Add(1)
-		return nil
-	}
 	ways := map[string]rcworker.Config{
-		"handler":   {Handle: count},
-		"transform": {Transform: func(ctx context.Context, r *kgo.Record) ([]*kgo.Record, error) { return nil, count(ctx, r) }},
+		"handler": {Handle: func(context.Context, *kgo.Record) error {
+			calls.Add(1)
+			return nil
+		}},
+		"transform": {Transform: func(context.Context, *kgo.Record) ([]*kgo.Record, error) {
+			calls.Add(1)
+			return nil, nil
+		}},
 	}
 	replay := func(group string) error {
 		opts := append(c.Options(), kgo.ConsumerGroup(group), kgo.ConsumeTopics(topic))

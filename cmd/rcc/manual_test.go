@@ -45,7 +45,7 @@ func readManual(t *testing.T) (pages []manualPage) {
 
 // readManualWithoutChangelog is for checks that a name exists, because the upgrade steps also name what was removed.
 func readManualWithoutChangelog(t *testing.T) []manualPage {
-	return slices.DeleteFunc(readManual(t), func(p manualPage) bool { 
+	return slices.DeleteFunc(readManual(t), func(p manualPage) bool {
 		return slices.Contains([]string{"CHANGELOG.md", "upgrading.md"}, filepath.Base(p.path))
 	})
 }

@@ -71,7 +71,9 @@ and reconnects if one has changed. If the new settings are invalid or rejected,
 it logs why and keeps the previous ones. Restart it to change security.protocol,
 the bootstrap servers, fetch sizes, the system's trust store, or values from -X,
 the environment or a pipe. New certificates and users in --web.config.file apply
-without a restart; turning TLS on or off needs one.
+without a restart; turning TLS on or off needs one. That file protects every
+path, so liveness and readiness checks need the password too. Replace it by
+renaming, because no password is required while it is empty.
 
 # Exit codes
   0  SIGTERM
