@@ -12,7 +12,7 @@ import (
 	"example.com/readcommitted/rcworker/internal/tracker"
 )
 
-// This file has the transactor's answers to the worker that involve no transaction; see [engine].
+// This file has the transactor's methods of [engine] that involve no transaction.
 
 func (t *transactor) addLocked(p *tracker.Partition, records []*kgo.Record) { t.outbox.Add(p, records) }
 
