@@ -180,7 +180,7 @@ func (b Batch) Bytes() []byte {
 // Seal encodes a v2 batch with its true length and CRC.
 func Seal(rb kmsg.RecordBatch) []byte {
 	rb.Length = int32(len(rb.Records) + headerLen - 12)
-	raw := rb.AppendTo(nil)
+	raw := rb.AppendTo(make([]byte, 0, headerLen+len(rb.Records)))
 	setCRC(raw)
 	return raw
 }

@@ -134,7 +134,11 @@ func (r *Replica) WriteTxn(producer int64, commit bool, batches, records, valueB
 
 func (r *Replica) add(b Batch, entry replicaBatch) {
 	entry.position = len(r.raw)
-	r.raw = append(r.raw, b.LeaderEpoch(r.LeaderEpoch).Bytes()...)
+	raw := b.LeaderEpoch(r.LeaderEpoch).Bytes()
+	if len(r.raw)+len(raw) > cap(r.raw) {
+		r.raw = slices.Grow(r.raw, len(r.raw)+len(raw)) // append adds only a quarter, and would copy a large log five times
+	}
+	r.raw = append(r.raw, raw...)
 	entry.size = len(r.raw) - entry.position
 	r.batches = append(r.batches, entry)
 	r.end = entry.last + 1

@@ -29,7 +29,8 @@ const Timeout = time.Minute
 // AnyLeader makes [Cluster.WaitLeader] accept any broker.
 const AnyLeader int32 = -1
 
-const pollInterval = 20 * time.Millisecond
+// A long wait asks less often, because a condition may send requests or start a process.
+const minPollInterval, maxPollInterval = 20 * time.Millisecond, 200 * time.Millisecond
 
 // Wait polls condition until it reports true. On timeout it fails the test with
 // the description and the last state that condition returned.
@@ -43,7 +44,7 @@ func WaitWithTimeout(t testing.TB, timeout time.Duration, description string, co
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), timeout)
 	defer cancel()
-	for {
+	for began := time.Now(); ; {
 		state, ok := condition(ctx)
 		if ok {
 			return
@@ -51,7 +52,7 @@ func WaitWithTimeout(t testing.TB, timeout time.Duration, description string, co
 		select {
 		case <-ctx.Done():
 			t.Fatalf("waited %v for %s: %s", timeout, description, state)
-		case <-time.After(pollInterval):
+		case <-time.After(min(max(minPollInterval, time.Since(began)/20), maxPollInterval)):
 		}
 	}
 }

@@ -3,6 +3,7 @@
 package servicetest
 
 import (
+	"bytes"
 	"context"
 	"fmt"
 	"os"
@@ -11,6 +12,7 @@ import (
 	"path/filepath"
 	"strconv"
 	"strings"
+	"sync"
 	"syscall"
 	"testing"
 
@@ -32,9 +34,37 @@ type Postgres struct {
 // StartPostgres starts an empty server, or skips the test if none is installed.
 func StartPostgres(t testing.TB) *Postgres {
 	s := newPostgres(t)
-	s.run("initdb", "-U", "postgres", "-A", "trust", "-E", "UTF8", "--no-locale", "--no-sync")
+	s.createData()
 	s.Start()
 	return s
+}
+
+// emptyData is the tar archive of a data directory, because initdb takes more CPU time than most tests.
+var emptyData struct {
+	sync.Mutex
+	archive []byte
+}
+
+func (s *Postgres) createData() {
+	emptyData.Lock()
+	defer emptyData.Unlock()
+	if emptyData.archive != nil {
+		s.tar(emptyData.archive, "-xpf", "-")
+		return
+	}
+	s.run("initdb", "-U", "postgres", "-A", "trust", "-E", "UTF8", "--no-locale", "--no-sync")
+	emptyData.archive = s.tar(nil, "-cf", "-", "data")
+}
+
+func (s *Postgres) tar(input []byte, args ...string) (output []byte) {
+	cmd := exec.Command("tar", args...)
+	cmd.Dir = s.dir
+	cmd.SysProcAttr = &syscall.SysProcAttr{Credential: s.owner}
+	cmd.Stdin = bytes.NewReader(input)
+	cmd.Stderr = s.t.Output()
+	output, err := cmd.Output()
+	require.NoError(s.t, err)
+	return output
 }
 
 // StartStandby starts a streaming replica of s.

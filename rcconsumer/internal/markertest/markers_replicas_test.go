@@ -108,8 +108,9 @@ func (r *replicaRead) poll(c *rcconsumer.Consumer, d time.Duration, limit int) [
 	records := fs.Records()
 	for _, record := range records {
 		if log := r.logs[record.Partition]; log != nil && !r.mayLeak {
-			want := log.Committed(r.stored[record.Partition])
-			require.Equal(r.t, want[:min(1, len(want))], []int64{record.Offset}, "partition %d", record.Partition)
+			if want := log.Committed(r.stored[record.Partition]); len(want) == 0 || want[0] != record.Offset {
+				r.t.Fatalf("partition %d: got offset %d, want %v", record.Partition, record.Offset, want[:min(1, len(want))])
+			}
 		}
 		r.stored[record.Partition] = record.Offset + 1
 	}

@@ -41,7 +41,7 @@ func (meter *HeapMeter) Live() int64 {
 	meter.Link.Disconnect()
 	defer meter.Link.Restore()
 	meter.env.Sleep(time.Second)
-	meter.env.Update(func() { // the brokers' copies of requests grow with the partitions
+	meter.env.UpdateOffsets(func() { // the brokers' copies of requests grow with the partitions
 		meter.env.Fetches = nil
 		meter.env.ListOffsets = nil
 	})
