@@ -22,7 +22,11 @@ func TestRandomHistoriesPass(t *testing.T) {
 	for _, id := range []string{"X-01", "X-02", "X-03"} {
 		t.Run(id, func(t *testing.T) {
 			t.Parallel()
-			kafkatest.EachVirtual(t, kafkatest.Config{}, func(t *testing.T, c *kafkatest.Cluster) {
+			onClusters := kafkatest.EachVirtual
+			if kafkatest.Sampling() && id != "X-03" { // TestStandardProfilePassesThroughProxy runs the others on real Kafka
+				onClusters = kafkatest.Virtual
+			}
+			onClusters(t, kafkatest.Config{}, func(t *testing.T, c *kafkatest.Cluster) {
 				report := runScenario(t, c.Options(), func(config *Config) {
 					config.Clients = []Client{&fakeConsumer{opts: c.Options()}}
 					config.Seed = seed

@@ -16,7 +16,7 @@ const (
 	diffFixedSeed    = 1
 	diffDefaultCases = 32
 	diffShortCases   = 6
-	diffGateCases    = 100
+	diffGateCases    = 30
 	diffFullCases    = 400
 )
 

@@ -75,6 +75,7 @@ func TestAResetOfTheGroupStands(t *testing.T) {
 			for _, when := range []string{"before the rejoin", "after the rejoin"} {
 				for _, then := range []string{"wait", "rebalance", "close"} {
 					t.Run(fmt.Sprint(name, "/", interval, "/", when, "/", then), func(t *testing.T) {
+						kafkatest.SlowCase(t, 6)
 						withFixture(t, func(t *testing.T, f *fixture) {
 							var log logLines
 							r, stale := history(f, patientMember(interval, &log))

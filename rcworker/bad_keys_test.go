@@ -551,7 +551,7 @@ func TestOutageAfterADeployGivesUpInheritedKeysSlowly(t *testing.T) {
 
 func TestRandomBadKeys(t *testing.T) {
 	coverage := testseed.NewCoverage(t, map[string]int{"a handover": 50, "keys that do not fit": 1})
-	for i, seed := range testseed.Series(t, *histories/kafkatest.ByTier[uint64](10, 2, 2)) {
+	for i, seed := range testseed.Series(t, cmp.Or(*histories, kafkatest.ByTier[uint64](4, 5, 20))) {
 		t.Run(fmt.Sprint("history ", i), func(t *testing.T) {
 			withFixture(t, tenantPartitions, func(t *testing.T, f *fixture) {
 				r, s, c := rand.New(rand.NewPCG(seed, 0)), newTenants(f), coverage.NewCase()

@@ -27,7 +27,11 @@ import (
 	"example.com/readcommitted/rcworker"
 )
 
-var histories = flag.Uint64("histories", 40, "number of random histories")
+var histories = flag.Uint64("histories", 0, "number of random histories; 0 lets the tier choose")
+
+func historySeeds(t *testing.T) []uint64 {
+	return testseed.Series(t, cmp.Or(*histories, kafkatest.ByTier[uint64](15, 24, 40)))
+}
 
 // A history numbers its partitions across both topics. The last one is that of otherTopic.
 const historyPartitions = 5
@@ -116,7 +120,7 @@ func TestRandomHistories(t *testing.T) {
 	coverage := testseed.NewCoverage(t, map[string]int{
 		"no repeats": 10, "no failed drain": 2, "last calls": 5, "order": 20, "exactly once": 8, "a log change": 10, "a long outage": 5,
 	})
-	for i, seed := range testseed.Series(t, *histories) {
+	for i, seed := range historySeeds(t) {
 		t.Run(fmt.Sprint("history ", i), func(t *testing.T) {
 			withFixture(t, historyPartitions-1, func(t *testing.T, f *fixture) {
 				h := newHistory(f, seed)

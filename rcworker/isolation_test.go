@@ -27,7 +27,7 @@ func TestRandomHistoriesWithIsolatedKeys(t *testing.T) {
 	coverage := testseed.NewCoverage(t, map[string]int{
 		"no repeats": 5, "no failed drain": 1, "last calls": 15, "last calls beside members without IsolateKeys": 5, "order": 50, "a log change": 10, "a long outage": 5,
 	})
-	for i, seed := range testseed.Series(t, *histories) {
+	for i, seed := range historySeeds(t) {
 		t.Run(fmt.Sprint("history ", i), func(t *testing.T) {
 			withFixture(t, historyPartitions-1, func(t *testing.T, f *fixture) {
 				h := newHistory(f, seed)

@@ -67,7 +67,7 @@ func TestRandomOutages(t *testing.T) {
 	coverage := testseed.NewCoverage(t, map[string]int{
 		"the brake": 7, "the other topic": 5, "the others go on": 20, "full speed after a success": 2, "the stop's result": 2, "backoffs": 20, "copies": 5,
 	})
-	for i, seed := range testseed.Series(t, *histories) {
+	for i, seed := range historySeeds(t) {
 		t.Run(fmt.Sprint("history ", i), func(t *testing.T) {
 			r := rand.New(rand.NewPCG(seed, 0))
 			partitions := oneOf[int32](r, 1, 3, 12, 1+r.Int32N(100))

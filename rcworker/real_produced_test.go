@@ -44,6 +44,9 @@ func TestRealHandlersThatProduceLoseNoOutput(t *testing.T) {
 		"cooperative, with outages": {1, true}, "KIP-848, with outages": {2, true},
 	} {
 		t.Run(name, func(t *testing.T) {
+			if test.protocol != 1 {
+				kafkatest.SkipIfSampling(t, "another protocol")
+			}
 			config := kafkatest.Config{Tools: true, Settings: shortSessions}
 			if test.outages {
 				config.Nodes = 3

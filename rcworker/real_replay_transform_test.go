@@ -83,6 +83,9 @@ func TestRealReplayOfATransformGivesEachLetterOneOutput(t *testing.T) {
 	seed := testseed.Add(t, 1)
 	for name, protocol := range map[string]int{"classic": 1, "KIP-848": 2} {
 		t.Run(name, func(t *testing.T) {
+			if name != "classic" {
+				kafkatest.SkipIfSampling(t, "another protocol")
+			}
 			t.Parallel()
 			c := kafkatest.Real(t, kafkatest.Config{Tools: true, Settings: shortSessions})
 			inputs := &service{Cluster: c, t: t, topic: c.Topic(t, kafkatest.TopicConfig{Partitions: realPartitions})}

@@ -229,6 +229,9 @@ func TestRealProcessesComeAndGo(t *testing.T) {
 		"bad keys, stopped":   {1, syscall.SIGTERM, true}, "bad keys, killed": {0, syscall.SIGKILL, true},
 	} {
 		t.Run(name, func(t *testing.T) {
+			if !test.badKeys && test.protocol != 2 {
+				kafkatest.SkipIfSampling(t, "the cases with bad keys have this protocol too")
+			}
 			t.Parallel()
 			c := kafkatest.Real(t, kafkatest.Config{Tools: true})
 			output, err := os.OpenFile(t.TempDir()+"/handled", os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)

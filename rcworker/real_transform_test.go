@@ -73,6 +73,9 @@ func TestRealTransformsAreKilledFrozenAndStopped(t *testing.T) {
 	seed := testseed.Add(t, 1)
 	for protocol, name := range []string{"eager", "cooperative", "KIP-848"} {
 		t.Run(name, func(t *testing.T) {
+			if name == "eager" {
+				kafkatest.SkipIfSampling(t, "another classic protocol")
+			}
 			t.Parallel()
 			c := kafkatest.Real(t, kafkatest.Config{Tools: true, Settings: shortSessions})
 			s := &service{Cluster: c, t: t, topic: c.Topic(t, kafkatest.TopicConfig{Partitions: realPartitions}), protocol: protocol}

@@ -19,7 +19,6 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"example.com/readcommitted/internal/testkit/kafkatest"
-	"example.com/readcommitted/internal/testkit/testseed"
 	"example.com/readcommitted/rcworker"
 )
 
@@ -93,7 +92,7 @@ func skipBadRecords(t *testing.T, c *kafkatest.Cluster, r *rand.Rand, order rcwo
 }
 
 func TestRandomHistoriesOfSkips(t *testing.T) {
-	for i, seed := range testseed.Series(t, *histories) {
+	for i, seed := range historySeeds(t) {
 		t.Run(fmt.Sprint("history ", i), func(t *testing.T) {
 			withFixture(t, 1, func(t *testing.T, f *fixture) {
 				skipBadRecords(t, f.Cluster, rand.New(rand.NewPCG(seed, 0)), rcworker.Order(i%3), i%2 == 1)

@@ -296,7 +296,7 @@ func TestOutageOfTheOutputDoesNotStopThePolls(t *testing.T) {
 // In these histories the handlers work, and the brokers are slow, stale or unavailable.
 func TestRandomHistoriesOnABusyCluster(t *testing.T) {
 	coverage := testseed.NewCoverage(t, map[string]int{"commits go on": 20, "commits follow an outage": 10, "a clean stop": 50})
-	for i, seed := range testseed.Series(t, *histories) {
+	for i, seed := range historySeeds(t) {
 		t.Run(fmt.Sprint("history ", i), func(t *testing.T) {
 			t.Parallel()
 			kafkatest.Virtual(t, kafkatest.Config{Nodes: 3}, func(t *testing.T, cluster *kafkatest.Cluster) {

@@ -120,6 +120,7 @@ func TestCommandsUnderBrokerFaults(t *testing.T) {
 	t.Parallel()
 	for _, fault := range brokerFaults {
 		t.Run(fault.name, func(t *testing.T) {
+			kafkatest.SlowCase(t, 3)
 			t.Parallel()
 			var running sync.WaitGroup // the commands mostly wait, so -parallel must not limit them
 			for _, command := range brokerCommands {

@@ -14,6 +14,7 @@ import (
 
 // Redpanda's Cloud Topics remove the markers of old data, and keep the transactional bit.
 func TestMarkerCheckFindsRemovedMarkers(t *testing.T) {
+	kafkatest.Slow(t)
 	t.Parallel()
 	plain := func(offset int64) batchtest.Batch { return batchtest.Data(offset, offset) }
 	txn := func(offset int64) batchtest.Batch { return plain(offset).Txn(7) }

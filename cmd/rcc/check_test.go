@@ -308,6 +308,7 @@ func TestCheckWithWrongPassword(t *testing.T) {
 }
 
 func TestReuseTopicsCreatesOneTopic(t *testing.T) {
+	kafkatest.Slow(t)
 	t.Parallel()
 	cluster := newKfake(t, kfake.NumBrokers(2))
 	var created []string

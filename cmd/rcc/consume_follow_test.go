@@ -36,6 +36,7 @@ func addPartition(t *testing.T, c *kafkatest.Cluster, topic string, partition in
 }
 
 func TestTailReadsAnAddedPartitionFromItsLogStart(t *testing.T) {
+	kafkatest.Slow(t)
 	t.Parallel()
 	kafkatest.Each(t, kafkatest.Config{}, func(t *testing.T, c *kafkatest.Cluster) {
 		for _, start := range []string{"--from start", "--from end", "--from -1", "--from 2", "--from @-1h", "--last 1"} {

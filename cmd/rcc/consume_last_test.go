@@ -67,6 +67,7 @@ func consumeOffsets(t *testing.T, args ...string) (offsets [2][]string) {
 }
 
 func TestLastIsTheTailOfAFullRead(t *testing.T) {
+	kafkatest.Slow(t)
 	kafkatest.Each(t, kafkatest.Config{}, func(t *testing.T, c *kafkatest.Cluster) {
 		logs := uint64(3)
 		if c.Fake() != nil {

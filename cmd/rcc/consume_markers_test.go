@@ -102,6 +102,9 @@ func TestConsumeWithAWrongList(t *testing.T) {
 		{nil, "--require-markers -X isolation.level=read_uncommitted", "", cli.ExitUsage, "mutually exclusive"},
 	} {
 		t.Run(test.flags, func(t *testing.T) {
+			if len(test.log) > 0 && &test.log[0] == &farCommit[0] {
+				kafkatest.Slow(t)
+			}
 			t.Parallel()
 			args, _ := forgeOrders(t, test.log, test.flags)
 			rcc := startCommand(t, args...)

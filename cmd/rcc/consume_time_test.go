@@ -96,6 +96,7 @@ func (r *replayedTopic) read(flags string) (stdout, stderr string) {
 }
 
 func TestTimeMeansThePrintedRecord(t *testing.T) {
+	kafkatest.Slow(t)
 	t.Parallel()
 	kafkatest.Each(t, kafkatest.Config{}, func(t *testing.T, c *kafkatest.Cluster) {
 		r := newReplayedTopic(t, c, 1)
@@ -246,6 +247,7 @@ func TestRebalanceDuringTheSearchForAStart(t *testing.T) {
 
 // Each record of these logs is older than the time, which ListOffsets finds at offset 0.
 func TestSearchForATimeInAFaultyLog(t *testing.T) {
+	kafkatest.Slow(t)
 	t.Parallel()
 	for _, tt := range []struct {
 		log    batchtest.Log

@@ -41,6 +41,7 @@ func TestInterruptedDemoCleansUp(t *testing.T) {
 
 // A failed demo deletes its resources and reports any that it cannot delete.
 func TestFailedDemoCleansUp(t *testing.T) {
+	kafkatest.Slow(t)
 	t.Parallel()
 	for name, tt := range map[string]struct {
 		faults []kfake.Fault

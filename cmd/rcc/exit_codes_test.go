@@ -142,6 +142,7 @@ func directoryWith(t *testing.T, batches ...[]byte) string {
 type setting struct{ broker, partition string }
 
 func TestSameSituationHasSameExitCode(t *testing.T) {
+	kafkatest.Slow(t)
 	t.Parallel()
 	live := func(c *kafkatest.Cluster) setting { return setting{c.Addrs()[0], "orders/0"} }
 	denied := func(keys ...kmsg.Key) setting {

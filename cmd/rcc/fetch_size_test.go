@@ -43,6 +43,7 @@ func TestFetchesKeepToTheConfiguredLimits(t *testing.T) {
 
 // The replica has copied the whole log in one append. The omitted transaction exceeds the consumer's limit in bytes.
 func TestReplicaFetchBytesIsAProperty(t *testing.T) {
+	kafkatest.Slow(t)
 	t.Parallel()
 	var log batchtest.Replica
 	log.WriteTxn(7, false, 1, 1, 100)

@@ -136,6 +136,7 @@ func TestGroupKeepsItsStart(t *testing.T) {
 	kafkatest.Each(t, fastHeartbeats(), func(t *testing.T, c *kafkatest.Cluster) {
 		for name, test := range tests {
 			t.Run(name, func(t *testing.T) {
+				kafkatest.SlowCase(t, 5)
 				t.Parallel()
 				eachProtocol(t, c, test)
 			})

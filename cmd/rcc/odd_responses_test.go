@@ -78,6 +78,7 @@ func runOnOddLog(t *testing.T, respond oddResponse, args string) string {
 }
 
 func TestOddResponsesChangeNoResult(t *testing.T) {
+	kafkatest.Slow(t)
 	t.Parallel()
 	const audit, everything = "check audit t -J", `(?s).+`
 	odd := map[string]oddResponse{

@@ -100,6 +100,7 @@ func TestExternalClusterIsUsedAndCleanedUp(t *testing.T) {
 
 // The test starts this binary again, as the next package of a CI step.
 func TestBinariesShareADefaultBroker(t *testing.T) {
+	kafkatest.SkipIfSampling(t, "starts brokers to test only the test kit")
 	const topicVariable = "KAFKATEST_SHARED_TOPIC"
 	if topic := os.Getenv(topicVariable); topic != "" {
 		c := kafkatest.Real(t, kafkatest.Config{Tools: true})

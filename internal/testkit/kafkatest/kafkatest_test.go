@@ -125,6 +125,7 @@ func TestFetchUsesIsolationLevelAndVersion(t *testing.T) {
 }
 
 func TestSharedBrokersAreRestored(t *testing.T) {
+	kafkatest.SkipIfSampling(t, "starts brokers to test only the test kit")
 	config := kafkatest.Config{Control: true}
 	var topic string
 	t.Run("kill", func(t *testing.T) {

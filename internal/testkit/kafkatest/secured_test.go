@@ -61,6 +61,7 @@ func TestSecuredListenersAuthenticate(t *testing.T) {
 }
 
 func TestGrantAndRevoke(t *testing.T) {
+	kafkatest.SkipIfSampling(t, "starts brokers to test only the test kit")
 	c := kafkatest.Secured(t, kafkatest.Config{})
 	topic := c.Topic(t, kafkatest.TopicConfig{})
 	user := c.User(t)

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"flag"
 	"fmt"
+	"hash/crc32"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -41,6 +42,14 @@ func SkipIfShort(t testing.TB, reason string) {
 func Slow(t testing.TB) {
 	t.Helper()
 	SkipIfShort(t, "slow")
+}
+
+// SlowCase is like [Slow] for a subtest of a large table, but leaves about one case in n to -short. The case's name decides.
+func SlowCase(t testing.TB, n uint32) {
+	t.Helper()
+	if crc32.ChecksumIEEE([]byte(t.Name()))%n != 0 {
+		Slow(t)
+	}
 }
 
 // LocalTier skips a test that needs more than Go, unless KAFKA_TEST is set.

@@ -25,6 +25,7 @@ import (
 	"time"
 
 	"example.com/readcommitted/internal/escape"
+	"example.com/readcommitted/internal/testkit/bubble"
 )
 
 const variable = "TEST_SEED"
@@ -45,10 +46,13 @@ func Add(t testing.TB, fixed uint64) uint64 {
 }
 
 // Series returns n consecutive seeds from TEST_SEED on, and prints the replay command. Under -short it returns
-// a fifth of them, as rapid does, but at least one.
+// a fifth of them, as rapid does, but at least one. With the race detector too, it returns one.
 func Series(t testing.TB, n uint64) []uint64 {
 	t.Helper()
-	if testing.Short() {
+	switch {
+	case testing.Short() && bubble.RaceDetector:
+		n = min(n, 1)
+	case testing.Short():
 		n = (n + 4) / 5
 	}
 	first := Add(t, 0)

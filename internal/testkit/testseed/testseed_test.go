@@ -11,6 +11,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
+
+	"example.com/readcommitted/internal/testkit/bubble"
 )
 
 var fault = flag.String("fault", "", "how TestVictim ends: fail, crash, hang or slow")
@@ -18,11 +20,17 @@ var fault = flag.String("fault", "", "how TestVictim ends: fail, crash, hang or 
 func TestSeedsAreFixedUnlessTheVariableIsSet(t *testing.T) {
 	t.Setenv(variable, "")
 	require.EqualValues(t, 7, Add(t, 7))
-	require.Equal(t, []uint64{0, 1}, Series(t, 10)[:2])
+	require.Zero(t, Series(t, 10)[0])
 	t.Setenv(variable, "100")
 	require.EqualValues(t, 107, Add(t, 7))
-	require.Equal(t, []uint64{100, 101}, Series(t, 10)[:2])
-	require.Equal(t, testing.Short(), len(Series(t, 10)) == 2)
+	want := []uint64{100, 101, 102, 103, 104, 105}
+	switch {
+	case testing.Short() && bubble.RaceDetector:
+		want = want[:1]
+	case testing.Short():
+		want = want[:2]
+	}
+	require.Equal(t, want, Series(t, 6))
 }
 
 // TestVictim is a random test with a fault. Without one, it only draws.

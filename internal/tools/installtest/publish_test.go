@@ -124,7 +124,15 @@ func TestRenameRefusesBadInput(t *testing.T) {
 	c.requireRefusal("uncommitted changes", ".ci/rename", newPath)
 }
 
+// rehearsesRelease leaves a test to the full tier, which runs before each release.
+func rehearsesRelease(t *testing.T) {
+	if os.Getenv("KAFKA_TEST") != "full" {
+		t.Skip("rehearses a release: run with KAFKA_TEST=full")
+	}
+}
+
 func TestReleaseTagsOnlyACheckedCommit(t *testing.T) {
+	rehearsesRelease(t)
 	c := newClone(t)
 	c.run(".ci/rename", "example.com/placeholder")
 	c.requireRefusal("run .ci/rename first", ".ci/release", "v1.7.0")
@@ -183,6 +191,7 @@ func (c clone) requireManualNeedsNoClone() {
 }
 
 func TestReleaseNeedsThePathOfItsOrigin(t *testing.T) {
+	rehearsesRelease(t)
 	c := newClone(t)
 	c.run(".ci/rename", "github.com/owner/name")
 	for _, prefix := range []string{"https://github.com/", "git@github.com:", "ssh://git@github.com/"} {
@@ -196,6 +205,7 @@ func TestReleaseNeedsThePathOfItsOrigin(t *testing.T) {
 }
 
 func TestRejectedPushPublishesNothingAndCanBeUndone(t *testing.T) {
+	rehearsesRelease(t)
 	c := newClone(t)
 	c.run(".ci/rename", newPath)
 	c.stubInstallation(0)
@@ -218,9 +228,7 @@ func TestRejectedPushPublishesNothingAndCanBeUndone(t *testing.T) {
 
 // The release and the static checks each install the modules through a local proxy.
 func TestPublishedCopyPassesTheStaticChecks(t *testing.T) {
-	if os.Getenv("KAFKA_TEST") != "full" {
-		t.Skip("it compiles everything under another path; run with KAFKA_TEST=full")
-	}
+	rehearsesRelease(t)
 	c := newClone(t)
 	c.run(".ci/rename", newPath)
 	c.stubNewest(0)

@@ -141,6 +141,7 @@ func TestRecordsAreDecodedOnce(t *testing.T) {
 		"large, beyond a decoder's": {large, 64, likeKafkaGo},
 	} {
 		t.Run(name, func(t *testing.T) {
+			kafkatest.SlowCase(t, 4)
 			rctest.WithEnv(t, 1, test.backlog.partitions, func(t *testing.T, env *rctest.Env) {
 				test.backlog.stub(env)
 				records := test.backlog.records()
@@ -153,6 +154,7 @@ func TestRecordsAreDecodedOnce(t *testing.T) {
 
 // A step that visited all backlogs at each poll, pause or request would take several locks for each record.
 func TestOtherBacklogsAddLittleWorkToARecord(t *testing.T) {
+	kafkatest.Slow(t)
 	t.Parallel()
 	const records = 60_000
 	backlog := wideBacklog{partitions: 2000, batches: 5, batchRecords: 60, valueBytes: 700, codec: batchtest.None}

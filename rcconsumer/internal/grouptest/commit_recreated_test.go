@@ -14,6 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 	"github.com/twmb/franz-go/pkg/kversion"
 
+	"example.com/readcommitted/internal/testkit/kafkatest"
 	"example.com/readcommitted/internal/testkit/testnet"
 	"example.com/readcommitted/rcconsumer"
 	"example.com/readcommitted/rcconsumer/internal/rctest"
@@ -130,6 +131,7 @@ func TestOldRecordsAreNotCommittedByName(t *testing.T) {
 		for _, delay := range []time.Duration{time.Second, 15 * time.Second} {
 			for _, paused := range [][]string{nil, {rctest.Topic}} {
 				t.Run(fmt.Sprint(size, " records ", delay, " paused ", paused), func(t *testing.T) {
+					kafkatest.SlowCase(t, 4)
 					forEachTopicIDSupport(t, func(t *testing.T, env *rctest.Env) {
 						env.Produce(rctest.Topic, 0, rctest.Values(10)...)
 						c := env.Consumer(rctest.InGroup(rctest.ManualCommit)...)

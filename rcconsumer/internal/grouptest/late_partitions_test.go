@@ -391,7 +391,7 @@ func TestMemberReadsTheFirstCountOfOtherMembersPartitions(t *testing.T) {
 
 func testFirstCountOfOtherMembers(t *testing.T, versions *kversion.Versions) {
 	rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
-		opts := []kgo.Opt{rctest.StartAtEnd, kgo.Balancers(kgo.RangeBalancer()), kgo.AutoCommitMarks(), kgo.MaxVersions(versions)}
+		opts := []kgo.Opt{rctest.StartAtEnd, kgo.Balancers(kgo.RangeBalancer()), kgo.AutoCommitMarks(), kgo.MaxVersions(versions), kgo.FetchMaxWait(20 * time.Second)}
 		env.JoinedConsumer(append(opts, kgo.InstanceID("a"))...)
 		env.AddPartitions(rctest.Topic, 2)
 		env.Produce(rctest.Topic, 1, "a")

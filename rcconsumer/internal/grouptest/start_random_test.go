@@ -226,6 +226,7 @@ func TestRandomStartsMatchModel(t *testing.T) {
 		for _, protocol := range []string{"range", "cooperative", "KIP-848"} {
 			for i, seed := range seeds {
 				t.Run(fmt.Sprint(name, " ", protocol, " ", i), func(t *testing.T) {
+					kafkatest.SlowCase(t, 4)
 					const partitions = 2
 					rctest.WithEnv(t, 1, partitions, func(_ *testing.T, env *rctest.Env) {
 						m := &startModel{Case: coverage.NewCase(), env: env, r: rand.New(rand.NewPCG(seed, testseed.Salt(name+protocol))), style: style}

@@ -48,6 +48,9 @@ func eachIdleStall(t *testing.T, test func(t *testing.T, e *rctest.ETL, resume f
 	for _, key := range []kmsg.Key{kmsg.TxnOffsetCommit, kmsg.EndTxn} {
 		for _, open := range []bool{true, false} {
 			t.Run(fmt.Sprintf("%s open=%t", key.Name(), open), func(t *testing.T) {
+				if !open {
+					kafkatest.Slow(t)
+				}
 				rctest.WithETL(t, func(t *testing.T, e *rctest.ETL) {
 					resume := stallIdleCommit(e, key, open)
 					if !open {

@@ -88,6 +88,7 @@ func TestRealTransactSessionReportsTrueOutcome(t *testing.T) {
 						continue
 					}
 					t.Run(fmt.Sprintf("%s/%s/%s/%s %d", protocol, kind, name, step.key.Name(), step.nth), func(t *testing.T) {
+						kafkatest.SlowCase(t, 4)
 						if protocol != "newest" || kind != "output" {
 							kafkatest.SkipIfShort(t, "the whole matrix takes 10 s")
 						}

@@ -106,6 +106,7 @@ func TestTransactSessionErrorResponses(t *testing.T) {
 	} {
 		for output, process := range map[string]func(*rctest.ETL, string){"a": (*rctest.ETL).Copy, "": (*rctest.ETL).Read} {
 			t.Run(fmt.Sprintf("%s %s output=%q", tt.key.Name(), tt.err.Message, output), func(t *testing.T) {
+				kafkatest.SlowCase(t, 4)
 				rctest.WithETL(t, func(t *testing.T, e *rctest.ETL) {
 					process(e, "a")
 					fault := e.Fail(tt.key, tt.err, 1)

@@ -19,7 +19,11 @@ import (
 	"example.com/readcommitted/rcconsumer/internal/rctest"
 )
 
-var programs = flag.Uint64("programs", 60, "number of random programs")
+var programs = flag.Uint64("programs", 0, "number of random programs; 0 lets the tier choose")
+
+func programSeeds(t *testing.T) []uint64 {
+	return testseed.Series(t, cmp.Or(*programs, kafkatest.ByTier[uint64](20, 30, 60)))
+}
 
 func TestMain(m *testing.M) {
 	kafkatest.EnsureSynctests()
@@ -39,7 +43,7 @@ const (
 
 func TestRandomProgramsMatchKgo(t *testing.T) {
 	coverage := testseed.NewCoverage(t, map[string]int{"shares": 3, "delay": 20, "CaughtUp": 10, "commits": 10, "download": 50})
-	for i, seed := range testseed.Series(t, *programs) {
+	for i, seed := range programSeeds(t) {
 		t.Run(fmt.Sprint("program ", i), func(t *testing.T) {
 			t.Parallel()
 			defer testseed.Watch(t)()

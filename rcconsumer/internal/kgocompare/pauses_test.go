@@ -123,7 +123,7 @@ func (p pauseProgram) options() []kgo.Opt {
 
 func TestRandomProgramsWithPauses(t *testing.T) {
 	coverage := testseed.NewCoverage(t, map[string]int{"download": 30, "live records": 25, "half as fast": 6})
-	for i, seed := range testseed.Series(t, *programs) {
+	for i, seed := range programSeeds(t) {
 		t.Run(fmt.Sprint("program ", i), func(t *testing.T) {
 			t.Parallel()
 			defer testseed.Watch(t)()

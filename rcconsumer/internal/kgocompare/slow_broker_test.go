@@ -114,6 +114,7 @@ func slowClusters() (all []slowCluster) {
 func TestMemberKeepsItsSessionOnSlowBrokers(t *testing.T) {
 	for _, s := range slowClusters() {
 		t.Run(fmt.Sprintf("%+v", s), func(t *testing.T) {
+			kafkatest.SlowCase(t, 10)
 			t.Parallel()
 			losses, ours := s.run(t, false)
 			assert.Zero(t, losses)

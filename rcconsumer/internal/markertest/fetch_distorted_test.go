@@ -26,7 +26,7 @@ import (
 func TestRandomDistortedResponses(t *testing.T) {
 	const readsAhead = "ranges are read ahead"
 	coverage := testseed.NewCoverage(t, map[string]int{readsAhead: 5})
-	for i, seed := range testseed.Series(t, cmp.Or(*replicaCases, kafkatest.ByTier[uint64](30, 100, 500))) {
+	for i, seed := range testseed.Series(t, cmp.Or(*replicaCases, kafkatest.ByTier[uint64](15, 50, 500))) {
 		t.Run(fmt.Sprint(i), func(t *testing.T) {
 			t.Parallel()
 			random, c := rand.New(rand.NewPCG(seed, 3)), coverage.NewCase()

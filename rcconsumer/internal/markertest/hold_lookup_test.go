@@ -14,6 +14,7 @@ import (
 
 	"example.com/readcommitted/internal/stated"
 	"example.com/readcommitted/internal/testkit/batchtest"
+	"example.com/readcommitted/internal/testkit/kafkatest"
 	"example.com/readcommitted/internal/txns"
 	"example.com/readcommitted/rcconsumer"
 	"example.com/readcommitted/rcconsumer/internal/rctest"
@@ -67,6 +68,7 @@ func TestHistoryDecidesUnwrittenMarkers(t *testing.T) {
 		for i := range 1 << 4 {
 			commits, batches := []bool{i&1 == 0, i&2 == 0, i&4 == 0}, i/8
 			t.Run(fmt.Sprint(name, commits, batches), func(t *testing.T) {
+				kafkatest.SlowCase(t, 5)
 				rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 					writeHistory(t, env, 1, commits...)
 					next, list := batchtest.Commit(5, 1), batchtest.Aborted()

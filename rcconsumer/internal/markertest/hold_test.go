@@ -281,7 +281,7 @@ func TestStatedOutcomeHidesNoOtherMissingMarker(t *testing.T) {
 func TestRandomLogsWithStatedOutcomes(t *testing.T) {
 	const passes = "an entry decides a transaction"
 	coverage := testseed.NewCoverage(t, map[string]int{passes: 10})
-	for i, seed := range testseed.Series(t, cmp.Or(*replicaCases, kafkatest.ByTier[uint64](60, 200, 1000))) {
+	for i, seed := range testseed.Series(t, cmp.Or(*replicaCases, kafkatest.ByTier[uint64](30, 120, 1000))) {
 		t.Run(fmt.Sprint(i), func(t *testing.T) {
 			faulty, c := drawFaultyCase(rand.New(rand.NewPCG(seed, 5))), coverage.NewCase()
 			faulty.logs = faulty.logs[:1]

@@ -315,7 +315,7 @@ func (c *faultyCase) check(t *testing.T, l *faultyLog, read *faultyRead, coverag
 // wrong where the control warns.
 func TestRandomFaultyLogs(t *testing.T) {
 	coverage := testseed.NewCoverage(t, map[string]int{correctsList: 8, correctsSlowly: 2, holdsPartition: 4, waivesExactness: 2})
-	for i, seed := range testseed.Series(t, cmp.Or(*replicaCases, kafkatest.ByTier[uint64](100, 600, 3000))) {
+	for i, seed := range testseed.Series(t, cmp.Or(*replicaCases, kafkatest.ByTier[uint64](60, 300, 3000))) {
 		t.Run(fmt.Sprint(i), func(t *testing.T) {
 			t.Parallel()
 			c := drawFaultyCase(rand.New(rand.NewPCG(seed, 4)))

@@ -23,7 +23,7 @@ import (
 func TestRandomWrongLists(t *testing.T) {
 	const looksAhead = "a marker lies beyond the LSO"
 	coverage := testseed.NewCoverage(t, map[string]int{looksAhead: 15})
-	for i, seed := range testseed.Series(t, cmp.Or(*replicaCases, kafkatest.ByTier[uint64](50, 150, 500))) {
+	for i, seed := range testseed.Series(t, cmp.Or(*replicaCases, kafkatest.ByTier[uint64](20, 70, 500))) {
 		t.Run(fmt.Sprint(i), func(t *testing.T) {
 			t.Parallel()
 			random, c := rand.New(rand.NewPCG(seed, 2)), coverage.NewCase()

@@ -258,6 +258,9 @@ func TestLongTransactionsOverManySmallOnesAreDownloadedTwice(t *testing.T) {
 		"several partitions": {100, 4, 4 << 20, 2.7},
 	} {
 		t.Run(name, func(t *testing.T) {
+			if test.partitions > 1 {
+				kafkatest.SkipIfSampling(t, "repeats the case with a small buffer")
+			}
 			log := new(batchtest.Replica)
 			for i := range int64(3 * long) {
 				if i >= long {

@@ -336,6 +336,9 @@ func TestTransactionsBeyondTheBufferAreDownloadedTwice(t *testing.T) {
 		"seek before each poll": {large, 6, "seek before each poll", small, 2.2},
 	} {
 		t.Run(name, func(t *testing.T) {
+			if test.partitions > 12 {
+				kafkatest.SkipIfSampling(t, "moves two gigabytes")
+			}
 			rctest.WithEnv(t, 1, int32(test.partitions+1), func(t *testing.T, env *rctest.Env) {
 				r := newReplicaRead(t, env, testnet.Shape{RoundTrip: 5 * time.Millisecond, Window: 1 << 20})
 				r.add(test.partitions, test.log, 0)

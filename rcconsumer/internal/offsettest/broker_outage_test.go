@@ -65,9 +65,6 @@ func outageKinds() map[string]outageKind {
 		"within the SASL login":    {Outage: kafkatest.Outage{After: 10}, afterAPIVersions: true, security: security{password: "secret"}},
 	} {
 		kinds["close "+when] = kind
-		if testing.Short() && when != "at once" {
-			continue
-		}
 		kind.Reset = true
 		kinds["reset "+when] = kind
 	}
@@ -300,11 +297,15 @@ func TestOutageNeedsNoAction(t *testing.T) {
 	t.Parallel()
 	for scenario, run := range outageScenarios {
 		for name, kind := range outageKinds() {
-			t.Run(scenario+"/"+name, func(t *testing.T) { withOutageTest(t, kind, run) })
+			t.Run(scenario+"/"+name, func(t *testing.T) {
+				kafkatest.SlowCase(t, 6)
+				withOutageTest(t, kind, run)
+			})
 			if kafkatest.Sampling() && name != "close at once" {
 				continue
 			}
 			t.Run(scenario+"/"+name+", keeping retriable errors", func(t *testing.T) {
+				kafkatest.SlowCase(t, 6)
 				withOutageTest(t, kind, func(o *outageTest) {
 					o.opts = append(o.opts, kgo.KeepRetryableFetchErrors())
 					run(o)

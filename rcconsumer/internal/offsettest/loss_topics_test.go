@@ -51,6 +51,7 @@ func TestReturnOfAFinishedTopicIsNoLoss(t *testing.T) {
 	} {
 		for _, after := range []time.Duration{5 * time.Second, time.Minute} {
 			t.Run(fmt.Sprint(mode, " ", after), func(t *testing.T) {
+				kafkatest.SlowCase(t, 4)
 				rctest.WithEnv(t, 1, 3, func(t *testing.T, env *rctest.Env) {
 					env.Produce(rctest.Topic, 0, rctest.Values(10)...)
 					var log lossLog
@@ -195,6 +196,7 @@ func TestTopicIsJudgedAtTheFirstSignOfItsDeletion(t *testing.T) {
 		for mode, opts := range map[string][]kgo.Opt{"direct": nil, "classic": rctest.InGroup(rctest.ManualCommit), "KIP-848": rctest.InGroup(kgo.ServerSideBalancer())} {
 			for _, after := range []time.Duration{10 * time.Second, time.Minute} {
 				t.Run(fmt.Sprint(state, ", ", mode, ", back after ", after), func(t *testing.T) {
+					kafkatest.SlowCase(t, 5)
 					rctest.WithEnv(t, 1, 1, func(t *testing.T, env *rctest.Env) {
 						env.Produce(rctest.Topic, 0, "read")
 						c := env.Consumer(byPattern(opts...)...)

@@ -63,7 +63,7 @@ const (
 func TestStateMachine(t *testing.T) {
 	smChooseSeed(t)
 	if *smCases == 0 {
-		smSetFlag(t, "statemachine-cases", strconv.Itoa(kafkatest.ByTier(10, 50, 200)))
+		smSetFlag(t, "statemachine-cases", strconv.Itoa(kafkatest.ByTier(5, 50, 200)))
 	}
 	groups := slices.Sorted(maps.Keys(rctest.BalancerOpts))
 	t.Run("fake clock", func(t *testing.T) {

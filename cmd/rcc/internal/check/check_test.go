@@ -27,6 +27,7 @@ import (
 
 // TestRealCheckLocalCluster runs the client scenarios on real brokers.
 func TestBothClientsPassClientScenarios(t *testing.T) {
+	kafkatest.Slow(t)
 	decompressor := newExternalDecompressor(t)
 	kafkatest.Virtual(t, kafkatest.Config{}, func(t *testing.T, c *kafkatest.Cluster) {
 		clients := clientsUnderTest(c.Options())
