@@ -34,7 +34,8 @@ func TestWorkerDropsAnUnlistedTransaction(t *testing.T) {
 				if test.transforms {
 					f.startTransform(rcworker.Config{Transform: copyAfter(handled.handle)}, test.opts...)
 				} else {
-					f.start(rcworker.Config{Handle: handled.handle}, test.opts...)
+					early := kgo.AutoCommitInterval(time.Second) // the wait for the marker ends after 5 s
+					f.start(rcworker.Config{Handle: handled.handle}, append(test.opts, early)...)
 				}
 				f.awaitCommit(0, test.commit)
 				appendToLog(batchtest.Abort(3, 7))
