@@ -102,7 +102,7 @@ func TestConsumeWithAWrongList(t *testing.T) {
 		{nil, "--require-markers -X isolation.level=read_uncommitted", "", cli.ExitUsage, "mutually exclusive"},
 	} {
 		t.Run(test.flags, func(t *testing.T) {
-			if len(test.log) > 0 && &test.log[0] == &farCommit[0] {
+			if isFarCommit := len(test.log) > 0 && &test.log[0] == &farCommit[0]; isFarCommit {
 				kafkatest.Slow(t)
 			}
 			t.Parallel()

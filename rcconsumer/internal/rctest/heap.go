@@ -23,7 +23,6 @@ func StubAll(env *Env, partitions int32, log func(partition int32) batchtest.Log
 	for p := range partitions {
 		env.Stub(p, log(p)...)
 	}
-	env.EncodeLogs()
 	meter := &HeapMeter{env: env, Link: env.NewLink()}
 	meter.Base = meter.Live()
 	return meter
@@ -45,6 +44,7 @@ func (meter *HeapMeter) Live() int64 {
 		meter.env.Fetches = nil
 		meter.env.ListOffsets = nil
 	})
+	meter.env.EncodeLogs() // Base includes the encodings, which an Update may have dropped
 	live, _ := HeapNow()
 	return live - meter.Base
 }
