@@ -37,7 +37,7 @@ func SkipIfShort(t testing.TB, reason string) {
 	}
 }
 
-// Slow skips a test under -short, and so in the gate's race steps, where it would take ten times as long. It is for a test
+// Slow skips a test under -short, and so in the gate's race steps, where it would take six times as long. It is for a test
 // that takes over a third of a second, unless that is a random history, or no other test reaches some of its code.
 func Slow(t testing.TB) {
 	t.Helper()
